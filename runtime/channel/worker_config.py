@@ -70,6 +70,8 @@ class WorkerConfig:
     """The directory for the temporary files of transactions."""
     keep_free: int = 0
     """The bytes that temporary files must leave free on their disk."""
+    largest_incremental: int = 0
+    """See :attr:`Limits.largest_incremental`."""
     session_bytes: int = 1 << 30
     """The memory of one sandbox."""
     database_bytes: int = 0
@@ -124,7 +126,7 @@ class WorkerConfig:
     def of_sessions(self) -> Limits:
         """The limits of every sandbox that runs SQL."""
         sizes = self.result_bytes, self.session_bytes, self.database_bytes
-        return Limits(self.rows, *sizes, self.scratch, self.keep_free)
+        return Limits(self.rows, *sizes, self.scratch, self.keep_free, self.largest_incremental)
 
     @property
     def requests(self) -> int:

@@ -57,14 +57,6 @@ class StoppedThread:
     """The thread's count of context switches."""
 
 
-def rss_bytes(pid: int) -> int:
-    """Return the resident memory of a process, or 0 if it has exited."""
-    try:
-        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * resource.getpagesize()
-    except (OSError, IndexError):
-        return 0
-
-
 def kill_at_eof(reading: int, pid: int) -> None:
     """Have the kernel send SIGKILL to ``pid`` when the last write end of a pipe is closed.
     ``reading`` is the read end, which that process must hold open. If only this process has the

@@ -321,6 +321,7 @@ async def assemble(
         means.binary,
         means.directories,
         reserve=reserve,
+        max_memory=settings.rqlite.max_memory,
         confine=means.walls.confine,
         secret=lambda: means.identity.keyring.current.key,
         on_line=log_line if settings.logging.level == "debug" else None,

@@ -303,6 +303,10 @@ class OuterFile:
                 raise Damaged(f"SQLite cannot read its file: {error}") from None
         raise ViewLost
 
+    def has_stages(self) -> bool:
+        """Return whether a large transaction is staged, and has not committed."""
+        return bool(self.query("SELECT 1 FROM staged LIMIT 1"))
+
     def migrations(self) -> list[AppliedMigration]:
         try:
             return msgspec.convert(self.query("SELECT * FROM migrations"), list[AppliedMigration])

@@ -34,8 +34,14 @@ ASIDE: Final = "torn"
 beside rqlited's own."""
 
 
+def largest_incremental(max_memory: int) -> int:
+    """Return the bytes of the largest WAL that gets an incremental snapshot, if rqlited may have
+    ``max_memory`` bytes. rqlited builds such a snapshot in memory, but streams a full one."""
+    return max_memory // 4
+
+
 def require_full_snapshot(files: ReplicaFiles) -> None:
-    """A snapshot failed, or its result is unknown: make the next one copy the whole database (P36).
+    """Make the next snapshot copy the whole database, as it must after one that has failed (P36).
     Raises OSError (disk)."""
     files.rqlite.joinpath(SNAPSHOTS, FULL_NEEDED).touch()
 

@@ -112,6 +112,7 @@ class ProcessConfig:
     timers: Timers
     reserve: DiskReserve
     long_log: int
+    max_memory: int
     confine: bool
     secret: Callable[[], bytes]
     on_line: Callable[[str, str], None] | None
@@ -410,7 +411,7 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
                 stdin=stdin,
                 stdout=subprocess.DEVNULL,
                 stderr=writing,
-                env=environment(files.temporary),
+                env=environment(files.temporary, config.max_memory),
                 # Ctrl-C reaches only the node, which then stops its children in order.
                 start_new_session=True,
             )

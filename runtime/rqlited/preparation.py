@@ -251,9 +251,11 @@ def _duration(seconds: float) -> str:
     return f"{max(1, round(seconds * 1000))}ms"
 
 
-def environment(temporary: Path | None = None) -> dict[str, str]:
-    """The environment of an rqlited: a few inherited variables, and the directory for its temporary
-    files, which contain rows."""
+def environment(temporary: Path | None = None, max_memory: int = 0) -> dict[str, str]:
+    """Return the environment of an rqlited: a few inherited variables, the directory for its
+    temporary files, which contain rows, and its memory limit in bytes, if it has one."""
     inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
     where = {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
-    return inherited | where
+    # Go otherwise collects garbage only when its heap has doubled, which may be beyond the limit.
+    memory = {"GOMEMLIMIT": str(max_memory * 3 // 4)} if max_memory else {}
+    return inherited | where | memory

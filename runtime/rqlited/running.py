@@ -25,7 +25,7 @@ from runtime.pages import outer
 from runtime.pages.log_check import Anchor, Comparison, LogCheck, Unknown
 from runtime.pages.snapshot_files import is_unfinished, require_full_snapshot, snapshot_index
 from runtime.pages.wal_view import FilesReplaced, ViewLost
-from runtime.rqlited import raft_log, verification
+from runtime.rqlited import raft_log, verification, wal
 from runtime.rqlited.guard import FileGuard
 from runtime.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.rqlited.installs import Installs
@@ -35,6 +35,8 @@ from runtime.rqlited.usage import Usage
 
 _LINES: Final = 40
 _STATUS_S: Final = 2.0
+_SMALL_WAL: Final = 8 << 20
+"""The snapshot of a WAL of up to this many bytes is cheap, whichever kind it is."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -93,6 +95,8 @@ class Run:
     archiver: Archiver | None = None
     on_touch: Callable[[str], None] = lambda _because: None
     """Gets what another program has done to the files, each time that this is noticed."""
+    largest_incremental: int = field(kw_only=True)
+    """See :func:`runtime.pages.snapshot_files.largest_incremental`."""
     began: float = field(factory=trio.current_time)
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
@@ -356,9 +360,12 @@ class Run:
             self.watch_files()
             if self.distrust_written_snapshot():
                 self._require_full_snapshot()  # An incremental one would keep that write.
+            if self.files.wal_bytes > _SMALL_WAL and await threads.run(_is_rewritten, self.files):
+                self._require_full_snapshot()
             self.unsynced = True
             await threads.run(self._store_evidence)
             in_doubt = True
+            self.bound_snapshot_memory()
             self.guard.allow_checkpoints()
             await self.http.snapshot(kept, _left(deadline))
             if is_unfinished(self.files):
@@ -387,6 +394,13 @@ class Run:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)
         return Reached(True, applied)
+
+    def bound_snapshot_memory(self) -> None:
+        """Make the snapshot that is under way a full one, if the WAL is too large to be held in
+        memory. This has to be repeated until the snapshot ends: rqlited first finishes the entries
+        that it is applying, and one of those may write gigabytes."""
+        if self.unsynced and self.files.wal_bytes > self.largest_incremental:
+            self._require_full_snapshot()
 
     def _store_evidence(self) -> None:
         """Store what exposes the next snapshot if it is torn, or has missed an entry."""
@@ -438,9 +452,7 @@ class Run:
         except OSError as error:
             # Without the mark the next snapshot could lose rows. If no other snapshot follows, the
             # log still has them all.
-            self.abort(
-                "disk", f"a snapshot failed, and the next cannot be made full: {error.strerror}"
-            )
+            self.abort("disk", f"its next snapshot cannot be made full: {error.strerror}")
 
     def signal(self) -> None:
         """Send the signal that was decided on, if there is a process yet."""
@@ -480,6 +492,13 @@ class Run:
             with trio.move_on_after(max(left, timeouts.TICK_S)) as self.kill_timer:
                 await trio.sleep_forever()
         self.kill()
+
+
+def _is_rewritten(files: ReplicaFiles) -> bool:
+    """Return whether the WAL has more pages than the database, as after a change of its largest
+    table. A full snapshot then takes less space than an incremental one, which also writes its
+    pages twice. Raises OSError."""
+    return wal.changed_bytes(files) > wal.size(files)
 
 
 async def _kept(files: ReplicaFiles) -> int:

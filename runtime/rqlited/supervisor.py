@@ -20,6 +20,7 @@ from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.processes import Resources
 from runtime.machine.reserve import DiskReserve
+from runtime.pages.snapshot_files import largest_incremental
 from runtime.rqlited import lifecycle, raft, verification
 from runtime.rqlited import orphans as rqlited_orphans
 from runtime.rqlited.binary import Binary
@@ -39,6 +40,7 @@ __all__ = ["Exit", "Orphan", "Probe", "Reached", "Ready", "StartSpec", "Supervis
 
 LONG_LOG: Final = 8 << 20
 """Bytes of a write-ahead log that is due for a snapshot."""
+MAX_MEMORY: Final = 2 << 30
 
 DAMAGE_KEPT_S: Final = 3600.0
 """How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
@@ -54,6 +56,7 @@ class Supervisor:
     - ``heartbeat_timeout``: Raft's, in seconds. By default Raft starts no election by itself.
     - ``reserve``: of the disk that the processes write to.
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
+    - ``max_memory``: the bytes of memory within which each process has to stay.
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
@@ -72,6 +75,7 @@ class Supervisor:
         heartbeat_timeout: float = TEN_YEARS,
         reserve: DiskReserve | None = None,
         long_log: int = LONG_LOG,
+        max_memory: int = MAX_MEMORY,
         confine: bool = False,
         on_line: Callable[[str, str], None] | None = None,
         on_leader: Callable[[StartSpec, str], None] | None = None,
@@ -88,6 +92,7 @@ class Supervisor:
             timers=Timers(heartbeat_timeout),
             reserve=reserve or DiskReserve(directories.data_dir, 0),
             long_log=long_log,
+            max_memory=max_memory,
             confine=confine,
             secret=secret,
             on_line=on_line,
@@ -144,6 +149,7 @@ class Supervisor:
             files,
             self.archiver,
             partial(self.note_touch, files),
+            largest_incremental=largest_incremental(self.config.max_memory),
         )
         self.worklists.add(run)
         match self._differences.get(spec.incarnation):

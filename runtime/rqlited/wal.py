@@ -10,6 +10,7 @@ import fcntl
 import os
 import struct
 from array import array
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -48,6 +49,17 @@ def size(files: ReplicaFiles) -> int:
     return (pages - free) * _page_bytes(page)
 
 
+def changed_bytes(files: ReplicaFiles) -> int:
+    """Return the bytes of the different pages in the WAL of a running replica, including those that
+    have been cut off the database since. Raises OSError."""
+    with files.wal_index.open("rb", buffering=0) as index:
+        page, last = _page_size_and_last_frame(index.fileno())
+        numbers = set[int]()
+        for _, of_block in _page_numbers(index.fileno(), last):
+            numbers.update(of_block)
+    return len(numbers) * page
+
+
 def _newest_first_page(index: Path) -> tuple[int, int]:
     """Return the number of the last WAL frame that holds page 1, and the page size in bytes. Both
     are 0 if no frame holds that page."""
@@ -56,19 +68,33 @@ def _newest_first_page(index: Path) -> tuple[int, int]:
     except FileNotFoundError:  # The index is missing if rqlited was killed.
         return 0, 0
     try:
-        page, last = _INDEX.unpack(os.pread(file, _INDEX.size, 0))
-        for block in range((last + _HEAD - 1) // _NUMBERS, -1, -1):
-            begin = 0 if block else _HEAD
-            end = min(_NUMBERS, last + _HEAD - block * _NUMBERS)
-            numbers = array("I", os.pread(file, 4 * (end - begin), block * _BLOCK + 4 * begin))
-            numbers.reverse()
+        page, last = _page_size_and_last_frame(file)
+        for frame, numbers in _page_numbers(file, last):
             if 1 in numbers:
-                return block * _NUMBERS + end - _HEAD - numbers.index(1), _page_bytes(page)
-    except (struct.error, ValueError) as error:
-        raise OSError(f"{index} is not made yet") from error
+                return frame - numbers.index(1), page
     finally:
         os.close(file)
     return 0, 0
+
+
+def _page_size_and_last_frame(index: int) -> tuple[int, int]:
+    try:
+        page, last = _INDEX.unpack(os.pread(index, _INDEX.size, 0))
+    except struct.error as error:
+        raise OSError("the index of the write-ahead log is not made yet") from error
+    return _page_bytes(page), last
+
+
+def _page_numbers(index: int, last: int) -> Iterator[tuple[int, array[int]]]:
+    """Yield the last frame of each block of the index, and the page numbers of its frames. Both
+    blocks and frames are in descending order, from the frame ``last``."""
+    for block in range((last + _HEAD - 1) // _NUMBERS, -1, -1):
+        begin = 0 if block else _HEAD
+        end = min(_NUMBERS, last + _HEAD - block * _NUMBERS)
+        data = os.pread(index, 4 * (end - begin), block * _BLOCK + 4 * begin)
+        if len(data) % 4:
+            raise OSError("the index of the write-ahead log is not made yet")
+        yield block * _NUMBERS + end - _HEAD, array("I", data)[::-1]
 
 
 def _page_bytes(page: int) -> int:

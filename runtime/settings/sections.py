@@ -461,9 +461,10 @@ class RqliteSettings:
         scope="cluster",
     )
     max_memory: int = setting(
-        size(256 << 20, 1 << 40),
+        size(1 << 30, 1 << 40),
         2 << 30,
-        "The memory limit of one rqlited. A process that exceeds it is killed and restarted.",
+        "The memory limit of one rqlited. A process that exceeds it is killed and restarted. It "
+        "need not grow with the size of databases or transactions.",
         scope="node",
     )
 

@@ -75,6 +75,13 @@ _ERASE: Final = "PRAGMA secure_delete = 1"
 _END_ERASE: Final = "PRAGMA secure_delete = 0"
 """An outcome may have a tenant's rows, so SQLite has to overwrite a deleted one. The setting must
 not outlast its entry, or the bytes of a replica would depend on when its rqlited has started."""
+_BEFORE_APPLY: Final = "PRAGMA temp_store = MEMORY; PRAGMA cache_spill = -65536"
+"""Prepares rqlited's connection for the batch that applies the stages. SQLite reads ``temp_store``
+when a transaction begins, so that batch cannot set it. Neither setting changes the file's contents.
+
+- The journal of each statement, which has the old pages of one stage, stays in memory.
+- So do up to 64 MiB of changed pages. When a commit shrinks the file, ``auto_vacuum`` counts the
+  free pages of the deleted stages as changed, and SQLite would write them just to cut them off."""
 _LAST_OF_TRAIL: Final = "n FROM trail ORDER BY n DESC LIMIT 1"
 _TRAIL_PAGES: Final = 256
 """The trail keeps at least this many page writes."""
@@ -208,6 +215,7 @@ def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
         key = f"{number * _STAGE_ROWS} + row_number() OVER ()"
         rows = f"SELECT {key}, {_EDITS} WHERE {accepted}"
         statements.append([f"INSERT INTO staged {rows}", *_packed(decoded)])
+        statements.append([_BEFORE_APPLY])
     return statements
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from runtime.channel.worker_config import WorkerConfig
 from runtime.machine.quota import SLACK
+from runtime.pages.snapshot_files import largest_incremental
 from runtime.settings.load import JwtIssuer, Settings
 from runtime.trust.credentials import Issuer
 from runtime.trust.tokens import BadKey, verification_key
@@ -49,6 +50,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         # Twice the reserve is kept free, so that the workers never make the node short of disk
         # space.
         keep_free=2 * settings.node.disk_reserve,
+        largest_incremental=largest_incremental(settings.rqlite.max_memory),
         session_bytes=gateway.max_session_memory,
         # Allow a little more than the limit, so that the database is detected as full and deletes
         # still have room.

@@ -40,7 +40,7 @@ def files(node: Node) -> list[Path]:
 
 def has_stages(node: Node) -> bool:
     with outer.opened(*files(node)) as file:
-        return bool(file.query("SELECT 1 FROM staged LIMIT 1"))
+        return file.has_stages()
 
 
 async def test_leader_that_is_killed_between_two_stages_leaves_the_old_contents(

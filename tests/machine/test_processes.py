@@ -1,6 +1,7 @@
 """A process is identified by its pid and its start time, so a zombie does not count as alive, and a
 recycled pid is not mistaken for our process."""
 
+import mmap
 import os
 import signal
 import subprocess
@@ -122,3 +123,16 @@ def test_stopped_threads_stay_equal_only_while_a_process_remains_stopped() -> No
     process.kill()
     process.wait()
     assert processes.stopped_threads(process.pid) == frozenset()
+
+
+def test_memory_of_a_process_does_not_include_its_mapped_files(tmp_path: Path) -> None:
+    """rqlited maps its Raft log, which grows with a transaction."""
+    size = 16 << 20
+    (path := tmp_path / "log").write_bytes(bytes(size))
+    before = processes.anonymous_bytes(os.getpid())
+    with path.open("r+b") as file, mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE) as mapped:
+        assert mapped.find(b"x") == -1
+        assert processes.anonymous_bytes(os.getpid()) - before < size / 2
+        # A write to a private mapping copies the page.
+        mapped[:: mmap.PAGESIZE] = b"x" * (size // mmap.PAGESIZE)
+        assert processes.anonymous_bytes(os.getpid()) - before > size / 2

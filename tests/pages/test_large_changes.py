@@ -11,6 +11,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 
+import psutil
 import pytest
 from msgspec.structs import replace
 
@@ -91,6 +92,29 @@ def test_file_shrinks_after_a_staged_transaction_and_a_delete(tmp_path: Path) ->
         sandbox.write(request("DELETE FROM t"))
         replica.checkpoint()
         assert replica.paths[0].stat().st_size < 20 * PAGE
+
+
+@pytest.mark.slow
+def test_batch_that_applies_stages_writes_each_page_about_once(tmp_path: Path) -> None:
+    """Without the pragmas of a stage, SQLite also writes a journal, and the deleted stages."""
+    with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
+        sandbox.write(request(FILL))
+        reply = sandbox.prepare(request("UPDATE t SET v = randomblob(4000 + i % 2 * 500)"))
+        assert reply.changes is not None
+        *stages, last = sandbox.batches(reply, replica.position)
+        assert all(map(replica.apply, stages))
+        before = psutil.Process().io_counters().write_chars
+        assert replica.apply(last)
+        written = psutil.Process().io_counters().write_chars - before
+    assert written < 1.3 * reply.changes.pages * PAGE
+
+
+def test_change_that_gets_a_full_snapshot_needs_room_for_the_whole_database(tmp_path: Path) -> None:
+    limits = replace(LIMITS, scratch=str(tmp_path), largest_incremental=2000 * PAGE)
+    stages, in_use = Stages(limits, Storage()), 2 * shutil.disk_usage(tmp_path).free // PAGE
+    asyncio.run(stages.check_room(2000, in_use))
+    with pytest.raises(ApiError, match="change less at a time"):
+        asyncio.run(stages.check_room(2001, in_use))
 
 
 @pytest.mark.slow

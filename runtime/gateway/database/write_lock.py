@@ -451,7 +451,8 @@ class Writer:
         deletes = only_deletes(changes, effects)
         await self._check_disks(call, deletes=deletes)
         grows = changes is not None and changes.growth > 0
-        await self.stages.check_room(changes.pages if changes else 0, deletes=deletes, grows=grows)
+        pages, in_use = (changes.pages, changes.in_use) if changes else (0, 0)
+        await self.stages.check_room(pages, in_use, deletes=deletes, grows=grows)
         count = changes.stages if changes else 0
         if count > len(self.stages):
             raise Crashed(late=False)

@@ -67,11 +67,13 @@ class Stages:
             detail = f"the transaction cannot be read back: {error.strerror}"
             raise ApiError("storage-low", detail) from None
 
-    async def check_room(self, pages: int, *, deletes: bool = False, grows: bool = False) -> None:
+    async def check_room(
+        self, pages: int, in_use: int = 0, *, deletes: bool = False, grows: bool = False
+    ) -> None:
         """Check that the disk has room to write or free so many pages. Each takes a frame of
         rqlited's write-ahead log however small its edit is, and a committed batch cannot wait.
-        ``deletes`` says that the batch may use the disk reserve, and ``grows`` that it takes
-        pages."""
+        The database has ``in_use`` pages afterwards. ``deletes`` says that the batch may use the
+        disk reserve, and ``grows`` that it takes pages."""
         directory, needed = self._limits.scratch, pages * PAGE
         if not directory or (needed <= STEP and self._storage.takes_writes):
             return
@@ -79,6 +81,8 @@ class Stages:
         if deletes and needed <= keep_free // _DELETE_PART:
             # The next snapshot makes a copy of the write-ahead log.
             keep_free = keep_free // (_GROWTH_PART if grows else _DELETE_PART) + needed
+        if 0 < self._limits.largest_incremental < needed:
+            keep_free += in_use * PAGE  # The next snapshot copies the whole database.
         disk = await asyncio.to_thread(shutil.disk_usage, directory)
         if disk.free - needed < keep_free:
             detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"

@@ -83,6 +83,7 @@ class BoundsMonitor:
         runs = self._worklist.take()
         for run in runs:
             self._wal_bytes[run] = wal.size if (wal := run.wal_state) else 0
+            run.bound_snapshot_memory()
         self._report_space(bool(shortage))
         # A paused replica would write as soon as it is resumed, so a shortage concerns all.
         for run in self._supervisor.running() if shortage else runs:
@@ -127,7 +128,8 @@ class BoundsMonitor:
 
     def _limit_memory(self, run: Run) -> None:
         assert run.process is not None
-        used = processes.rss_bytes(run.process.pid)
+        # rqlited maps its whole Raft log, but the kernel can drop those pages at any time.
+        used = processes.anonymous_bytes(run.process.pid)
         run.memory_limit = run.memory_limit or max(self._max_memory, round(GROWTH * used))
         if used > run.memory_limit:
             run.abort(

@@ -6,6 +6,9 @@ even during a long read, so its own trigger is disabled, and this monitor picks 
 
 A leader also takes one if a follower cannot continue from the last one.
 
+A snapshot also waits for the commit of a staged transaction. It would write the stages three more
+times, although the commit deletes them.
+
 While rqlited applies a large transaction, that counts as a long read. So the log may grow as large
 as the transaction."""
 
@@ -17,9 +20,11 @@ from typing import Final
 import structlog
 import trio
 
-from runtime.machine import timeouts
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles
+from runtime.pages import outer
 from runtime.pages.snapshot_files import snapshot_index
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import raft_log
 from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
@@ -32,7 +37,8 @@ LONG_ENTRIES: Final = 8_192
 nothing."""
 TOO_LONG: Final = 16
 """When the log reaches this multiple of ``long_log``, the snapshot no longer waits for sessions
-that read an old state."""
+that read an old state, or for the commit of a staged transaction. A start reads all entries since
+the last snapshot into memory."""
 READER_WAIT_S: Final = 4.0
 """How long each check waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
@@ -78,6 +84,8 @@ class LogMonitor:
         if size < long and not needed and not _has_many_entries(files):
             self._short_at[run] = run.usage.uses
             return
+        if size < TOO_LONG * long and not needed and await threads.run(_has_stages, files):
+            return
         # A checkpoint of a large database takes longer than a busy one needs to fill its log, so it
         # would never finish. Only a follower that is stuck cannot wait for it.
         if not needed and run.archiver is not None and run.archiver.holds_snapshot(run):
@@ -101,6 +109,14 @@ class LogMonitor:
             # The logs would grow for as long as that program likes. After a restart it reads a
             # deleted file.
             run.end_touched("another program has kept a read transaction open for too long")
+
+
+def _has_stages(files: ReplicaFiles) -> bool:
+    try:
+        with outer.opened(files.database, files.wal, files.wal_index) as file:
+            return file.has_stages()
+    except (OSError, FilesReplaced, ViewLost, outer.Damaged):
+        return False  # The snapshot has its own checks.
 
 
 def _has_many_entries(files: ReplicaFiles) -> bool:

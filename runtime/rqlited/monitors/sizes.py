@@ -181,7 +181,7 @@ def _committed_size(files: ReplicaFiles, before: int) -> int:
     found = size(files)
     if found > before + _SMALL_GROWTH:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
-            if file.query("SELECT 1 FROM staged LIMIT 1"):
+            if file.has_stages():
                 return max(before, layout.pages_in_use(file.page(1)) * layout.PAGE)
     return found
 
