@@ -360,7 +360,8 @@ class Run:
             self.watch_files()
             if self.distrust_written_snapshot():
                 self._require_full_snapshot()  # An incremental one would keep that write.
-            if self.files.wal_bytes > _SMALL_WAL and await threads.run(_is_rewritten, self.files):
+            has_choice = _SMALL_WAL < self.files.wal_bytes <= self.largest_incremental
+            if has_choice and await threads.run(_is_rewritten, self.files):
                 self._require_full_snapshot()
             self.unsynced = True
             await threads.run(self._store_evidence)
