@@ -27,7 +27,7 @@ class Limits(Struct, frozen=True):
     keep_free: int = 0
     """The space that temporary files must leave free on their disk."""
     largest_incremental: int = 0
-    """A larger change is followed by a snapshot that copies the whole database; 0 means never."""
+    """A larger write-ahead log gets a snapshot that copies the whole database; 0 means never."""
 
     @property
     def cache_bytes(self) -> int:

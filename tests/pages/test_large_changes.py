@@ -110,7 +110,7 @@ def test_batch_that_applies_stages_writes_each_page_about_once(tmp_path: Path) -
 
 
 def test_change_that_gets_a_full_snapshot_needs_room_for_the_whole_database(tmp_path: Path) -> None:
-    limits = replace(LIMITS, scratch=str(tmp_path), largest_incremental=2000 * PAGE)
+    limits = replace(LIMITS, scratch=str(tmp_path), largest_incremental=4000 * PAGE)
     stages, in_use = Stages(limits, Storage()), 2 * shutil.disk_usage(tmp_path).free // PAGE
     asyncio.run(stages.check_room(2000, in_use))
     with pytest.raises(ApiError, match="change less at a time"):

@@ -81,7 +81,8 @@ class Stages:
         if deletes and needed <= keep_free // _DELETE_PART:
             # The next snapshot makes a copy of the write-ahead log.
             keep_free = keep_free // (_GROWTH_PART if grows else _DELETE_PART) + needed
-        if 0 < self._limits.largest_incremental < needed:
+        # The write-ahead log may have each page twice, because it has the stages too.
+        if 0 < self._limits.largest_incremental < 2 * needed:
             keep_free += in_use * PAGE  # The next snapshot copies the whole database.
         disk = await asyncio.to_thread(shutil.disk_usage, directory)
         if disk.free - needed < keep_free:
