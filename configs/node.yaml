@@ -52,7 +52,7 @@ gateway:
   workers: 1                    # one saturates about one core
   query_timeout: 30s
   transaction_timeout: 60s
-  migration_timeout: 5m         # of the migration of one database, including its replication
+  migration_timeout: 30m        # of SQLite's work in the migration of one database
   transfer_timeout: 10m         # of an export or import
   idempotency_ttl: 1d           # how long the Idempotency-Key of a write is kept
   wake_timeout: 8s              # queries that wait for a sleeping database fail after this

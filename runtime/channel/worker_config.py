@@ -54,7 +54,7 @@ class WorkerConfig:
     """The most statements in one transaction."""
     idempotency_ttl_s: float = 86400.0
     """The shortest time for which an idempotency key is kept."""
-    migration_timeout_s: float = 300.0
+    migration_timeout_s: float = 1800.0
     transfer_timeout_s: float = 600.0
     """How long an export or an import may take."""
     transfers: int = 4

@@ -6,6 +6,7 @@ nothing.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from fnmatch import fnmatchcase
@@ -17,6 +18,7 @@ from attrs import evolve
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
+from runtime.machine import clock
 from runtime.requests.problems import ApiError, status_and_title
 from runtime.requests.shares import Shares, Tenant
 
@@ -163,6 +165,10 @@ class Ticket(msgspec.Struct, eq=False):
     cancelled: str = ""
     """Why the request's work should end, or empty. The work ends at its next :meth:`Call.check`, so
     a write that may have been sent always runs to its end."""
+    progress_at: float = -math.inf
+    """The loop time of the last :meth:`Call.report_progress`."""
+    on_progress: Callable[[], None] | None = None
+    """Notifies the worker that has forwarded the request, which has a deadline of its own."""
 
     def report(self, problem: str) -> None:
         """Note an error within the response. The server's failures outweigh the client's."""
@@ -190,8 +196,8 @@ class Call(msgspec.Struct, frozen=True):
     body: bytes
     timeout_s: float
     """The timeout in seconds. It appears in the error message, and ``deadline`` enforces it."""
-    deadline: float
-    """The time at which the call times out, on the event loop's clock."""
+    base_deadline: float
+    """The :attr:`deadline` of a call that has reported no progress."""
     writes: bool = False
     """Whether the call may write, in which case it may have written even when it fails."""
     idempotency_key: str = ""
@@ -225,6 +231,9 @@ class Call(msgspec.Struct, frozen=True):
     """If not empty, that migration must have this digest."""
     migrates: bool = True
     """A database that is behind its set is migrated first."""
+    extendable: bool = False
+    """Whether progress in the replication of a large change starts the timeout again. That holds
+    for migrations, sessions and libSQL's streams. Other calls have a fixed deadline (R37)."""
     sink: Sink | None = None
     """Receives the response, if the response is a file."""
     ticket: Ticket = msgspec.field(default_factory=Ticket)
@@ -235,6 +244,26 @@ class Call(msgspec.Struct, frozen=True):
     """The accesses that the gateway writes to the audit log when the call ends."""
     address: str = ""
     """The IP address of the client, if the call has not been forwarded."""
+
+    @property
+    def deadline(self) -> float:
+        """The time at which the call times out, on the event loop's clock. If the call is
+        :attr:`extendable`, this may move while somebody waits for it."""
+        extended = self.ticket.progress_at + self.timeout_s
+        return extended if extended > self.base_deadline else self.base_deadline
+
+    def report_progress(self) -> None:
+        """Start the timeout of an :attr:`extendable` call again, on every node that it has
+        passed. A call that has timed out stays so, because its client may have the error."""
+        if self.extendable and (now := clock.monotonic()) < self.deadline:
+            self.ticket.progress_at = now
+            if self.ticket.on_progress is not None:
+                self.ticket.on_progress()
+
+    def with_timeout(self, seconds: float) -> Call:
+        """Return this call with another timeout, which starts now."""
+        deadline = clock.monotonic() + seconds
+        return msgspec.structs.replace(self, timeout_s=seconds, base_deadline=deadline)
 
     def audit(self, operation: str, **arguments: str | float | None) -> None:
         """Note a change that this call is about to make. When the call ends, the gateway that has

@@ -300,7 +300,8 @@ class GatewaySettings:
     query_timeout: float = setting(
         duration(0.1, 3600.0),
         30.0,
-        "A query that takes longer fails.",
+        "A query that takes longer fails. In a session or a libSQL stream, the replication of a "
+        "large change does not count while it makes progress.",
         scope="cluster",
     )
     transaction_timeout: float = setting(
@@ -311,8 +312,9 @@ class GatewaySettings:
     )
     migration_timeout: float = setting(
         duration(5.0, 86400.0),
-        300.0,
-        "The migration of a database fails if it takes longer, including its replication.",
+        1800.0,
+        "The migration of a database fails if SQLite takes longer for it. Its replication does not "
+        "count while it makes progress.",
         scope="cluster",
     )
     transfer_timeout: float = setting(

@@ -6,11 +6,12 @@ All SQL travels as a :class:`Request`, whatever its dialect was, and comes back 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Struct
 
+from protocol.wire.versions import Since
 from runtime.changes.operations import Reverted
 from runtime.migrations.operations import Fault
 from runtime.requests.calls import Call, Caller, Ticket, Validity
@@ -101,6 +102,9 @@ class Forwarded(Struct, array_like=True):
     passive: bool
     schema: int
     schema_digest: str
+    extendable: Annotated[bool, Since(5)] = False
+    """An older gateway ignores this, and keeps to the first deadline. It never sets it, and so gets
+    no frames that report progress."""
 
 
 class Problem(Struct, array_like=True):
@@ -155,6 +159,7 @@ def pack(call: Call, work: Work, now: float) -> bytes:
             call.passive,
             call.schema,
             call.schema_digest,
+            call.extendable,
         )
     )
 
@@ -191,6 +196,7 @@ def unpack(message: bytes, now: float, ticket: Ticket) -> tuple[Call, Work]:
         passive=sent.passive,
         schema=sent.schema,
         schema_digest=sent.schema_digest,
+        extendable=sent.extendable,
         ticket=ticket,
     )
     return call, sent.work

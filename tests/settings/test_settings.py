@@ -56,7 +56,7 @@ def test_R10_R11_R12_defaults_are_those_of_the_guide() -> None:
     ) == (
         30.0,
         60.0,
-        300.0,
+        1800.0,
         8.0,
     )
 

@@ -68,7 +68,7 @@ class Imports:
         try:
             async with _upload_directory(Path(self.sql.config.uploads)) as place:
                 await self._receive(upload, place / uploads.UPLOADED)
-                call = _renewed(call)
+                call = call.with_timeout(call.timeout_s)
                 foreign_keys = await self._target(call, given)
                 findings = await self._build(call, place, foreign_keys=foreign_keys)
                 staged = await self._operate(call, operations.STAGE_IMPORT, name, upload=place.name)
@@ -77,7 +77,8 @@ class Imports:
                 "storage-low",
                 f"the file cannot be stored: {error.strerror}; import through another node",
             ) from None
-        outcome = await self._finish(_renewed(call), given, orjson.loads(staged), foreign_keys)
+        call = call.with_timeout(call.timeout_s)
+        outcome = await self._finish(call, given, orjson.loads(staged), foreign_keys)
         return orjson.dumps(orjson.loads(outcome) | msgspec.structs.asdict(findings))
 
     async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
@@ -226,12 +227,6 @@ async def _upload_directory(parent: Path) -> AsyncGenerator[Path]:
         yield stack.enter_context(uploads.place(parent))
     finally:
         await asyncio.to_thread(stack.close)
-
-
-def _renewed(call: Call) -> Call:
-    """Return the call with its whole timeout again, for the next step of a large import."""
-    now = asyncio.get_running_loop().time()
-    return msgspec.structs.replace(call, deadline=now + call.timeout_s)
 
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:

@@ -7,7 +7,6 @@ option that we cannot honour, such as encryption, is rejected and never ignored.
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Literal, cast
@@ -158,13 +157,10 @@ class Platform:
 
     def _call(self, request: _Request, path: str, body: bytes) -> Call:
         endpoint = self._endpoints[path]
-        timeout_s = endpoint.bounds.timeout_s
         return msgspec.structs.replace(
-            request.call,
+            request.call.with_timeout(endpoint.bounds.timeout_s),
             endpoint=path,
             body=body,
-            timeout_s=timeout_s,
-            deadline=asyncio.get_running_loop().time() + timeout_s,
             writes=endpoint.writes,
             creates=endpoint.creates,
         )

@@ -32,7 +32,8 @@ async def session(sql: Handlers, call: Call) -> bytes:
     request = await _request_of(sql, call, body)
     if body.session is None and not request.statements:
         return _response_of(call, request, Outcome())
-    call = replace(call, writes=_may_commit(request.statements, body.session is not None))
+    may_commit = _may_commit(request.statements, body.session is not None)
+    call = replace(call, writes=may_commit, extendable=True)
     run = sql.executor.execute
     if body.missing_is_empty or body.session is not None or writes(request.statements):
         run = partial(missing.run, sql.executor)

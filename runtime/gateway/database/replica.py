@@ -14,6 +14,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
   leader's batch count, and waits until it has caught up.
 - A read with consistency ``none`` may be stale, but it never sees a state from before the start of
   this rqlited (:attr:`Gate.baseline`).
+- A barrier waits behind the commit of a large change, which can take minutes. Default reads go on
+  under their lease meanwhile.
 - rqlited may be paused. Every request to it passes :meth:`Replica._send`, which has the node keep
   it running. Nothing waits for that, because the request waits in its socket.
 """
@@ -22,9 +24,10 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable
+import math
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import orjson
 
@@ -62,6 +65,8 @@ CATCH_UP_S: Final = 2.0
 """How long a follower may take to apply what its leader has committed."""
 _CHECK_S: Final = 15.0
 _POLL_S: Final = 0.002
+_WATCH_S: Final = 0.5
+"""While a request waits in Raft's log, its progress and its alternatives are checked this often."""
 _ANSWER_BYTES: Final = 64 << 20
 _LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
 """A follower rejects this as stale without contacting its leader, which might be down."""
@@ -70,6 +75,8 @@ _WEAK: Final = "/db/query?level=weak&noparse"
 _NOTHING: Final = b'["SELECT 1"]'
 _POSITION: Final = orjson.dumps([batch.POSITION])
 _NO_REPORT: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
+
+T = TypeVar("T")
 
 
 class Differs(Retry):
@@ -101,7 +108,8 @@ class Replica:
     ) -> None:
         self.gate: Gate = gate
         self._gates, self._upstream, self._report = gates, upstream, report
-        self._log_check = LogCheck(ReplicaFiles.around(Path(gate.file)))
+        self._files = ReplicaFiles.around(Path(gate.file))
+        self._log_check = LogCheck(self._files)
         self._comparing = asyncio.Lock()
         self._sandboxes = sandboxes
         self.source = Source.running(gate.file, gate.run)
@@ -127,7 +135,8 @@ class Replica:
             self._sandboxes.forget(self.source)
             self.source = Source.running(gate.file, gate.run)
             self._reads = Reads(self._sandboxes, gate.app, gate.name, self.source, gate.baseline)
-            self._log_check = LogCheck(ReplicaFiles.around(Path(gate.file)))
+            self._files = ReplicaFiles.around(Path(gate.file))
+            self._log_check = LogCheck(self._files)
             # The node knows of no use of the new process, which may have a request already.
             self._report_use(in_use=self._requests > 0)
         self.gate = gate
@@ -193,6 +202,34 @@ class Replica:
             target = RaftTarget(self.gate.raft, await self._leader_address(permit, deadline))
             response = await self.post(permit, target, command, deadline)
         return results_of_batch(response)
+
+    async def while_applying(
+        self,
+        request: Coroutine[Any, Any, T],
+        seconds: float,
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> T:
+        """Run a request that goes through Raft's log, and wait for as long as this replica is
+        applying that log. SQLite writes a large transaction to its write-ahead log as it goes, so
+        each change of that file counts as progress.
+
+        Raises TimeoutError after so many ``seconds`` without progress, and whatever ``request``
+        raises."""
+        clock = asyncio.get_running_loop().time
+        task = asyncio.create_task(request)
+        progress_at = clock()
+        wal = self._files.wal_state
+        try:
+            while not (await asyncio.wait((task,), timeout=_WATCH_S))[0]:
+                earlier, wal = wal, self._files.wal_state
+                if wal != earlier:
+                    progress_at = clock()
+                    on_progress()
+                elif clock() > progress_at + seconds:
+                    raise TimeoutError
+            return task.result()
+        finally:
+            task.cancel()
 
     async def _leader_address(self, permit: Permit, deadline: float) -> str:
         """Return the Raft address to which rqlited forwards a read, or nothing if it leads by now.
@@ -278,10 +315,13 @@ class Replica:
                 own = self._gates.again(permit)
                 check = asyncio.create_task(self._check(own, arrived, strong=strong))
                 self._checks[strong] = check
-            await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
+            # A lease may still come while the check waits for its barrier.
+            left = call.deadline - asyncio.get_running_loop().time()
+            await asyncio.wait((check,), timeout=min(left, _WATCH_S))
             if not check.done():
-                raise ApiError("query-timeout", call.too_late)
-            if (retry := check.result()) is not None:
+                if left <= _WATCH_S:
+                    raise ApiError("query-timeout", call.too_late)
+            elif (retry := check.result()) is not None:
                 raise Retry(retry.problem)
         return 0
 
@@ -352,10 +392,13 @@ class Replica:
                 await self.check_role(permit, deadline)
             elif not strong and await self._gates.leases.wait(permit.incarnation, arrived):
                 return None
-            if not await self.barrier(permit, deadline):
+            # A barrier that times out ends the trust in this replica, and so the use of leases.
+            if not await self.while_applying(self.barrier(permit, math.inf), _CHECK_S):
                 return not_leading()
         except Retry as retry:
             return retry
+        except TimeoutError:
+            return Retry(ApiError("unavailable", "rqlited did not answer"))
         finally:
             del self._checks[strong]
             self._gates.leave(permit)

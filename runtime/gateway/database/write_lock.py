@@ -6,6 +6,8 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 - Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
   count. Queued writes run in sequence, and their changes go to rqlited as one batch.
   The stages of a large change set go before it, while readers see the old contents.
+- Each stage, and each sign that rqlited is applying them, is progress for the calls that wait
+  (:attr:`Call.extendable`). The stages end when those calls have timed out or were cancelled.
 - No client gets a response before that batch commits. An empty batch is sent too, since an error or
   "no row" is true only if this writer was still the newest.
 - A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
@@ -24,6 +26,7 @@ See ``specs/design/writes.md``.
 from __future__ import annotations
 
 import asyncio
+import math
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -38,6 +41,7 @@ from attrs import define, frozen
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.database.replica import Differs, Replica, not_leading
 from runtime.gateway.database.upstream.connection import Broken, NotSent, TooLarge
+from runtime.gateway.pool.budgets import REPEATED_WITHIN_S, unwanted
 from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.gateway.pool.stages import Stages
 from runtime.gateway.pool.storage import Storage, growth_of, only_deletes
@@ -78,8 +82,6 @@ _GROUP_S: Final = 2.0
 """If a sandbox has not answered for several requests by then, each is run alone."""
 _COMMIT_S: Final = 10.0
 """rqlited gets at least this long for a batch, even if its clients have left by then."""
-_APPLY_STAGE_S: Final = 0.05
-"""The timeout of a batch grows by this much for each stage that the batch applies."""
 ORIGIN_CHARACTERS: Final = 200
 ORIGIN_STATEMENTS: Final = 64
 _MORE: Final = "… and more statements"
@@ -93,6 +95,13 @@ class _NoRoom(Exception):
 
     def __init__(self, failure: Failure) -> None:
         self.failure = failure
+
+
+class _Unwanted(Exception):
+    """Nobody waits for a large change set any more, and nothing has happened."""
+
+    def __init__(self, problem: ApiError) -> None:
+        self.problem = problem
 
 
 class Fenced(Retry):
@@ -239,12 +248,15 @@ class Writer:
         if self._draining is None:
             self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
         try:
-            async with asyncio.timeout_at(call.deadline):
-                return await write.answer
-        except TimeoutError:
-            if write in self._queue:
-                self._queue.remove(write)
-            raise ApiError("query-timeout", call.too_late, write.sent) from None
+            while not write.answer.done() and (left := call.deadline - clock.monotonic()) > 0:
+                await asyncio.wait((write.answer,), timeout=left)
+        finally:
+            write.answer.cancel()  # Unless it has its answer, the write is no longer wanted.
+        if not write.answer.cancelled():
+            return write.answer.result()
+        if write in self._queue:
+            self._queue.remove(write)
+        raise ApiError("query-timeout", call.too_late, write.sent)
 
     async def _drain(self, permit: Permit) -> None:
         try:
@@ -288,6 +300,8 @@ class Writer:
             for write in group:
                 if write.call.stand_in:
                     _answer(write, fenced)
+        except _Unwanted:
+            pass  # Each write gets its own error, and those that have not run stay in the queue.
         except (Crashed, _NoRoom) as error:
             for write in group:
                 write.alone = True
@@ -340,11 +354,11 @@ class Writer:
         # There are no origins if every request was stored already, or rejected before it ran.
         if origins:
             self._check_quota(reply.changes, keyed=keyed)
-            last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
+            calls = [write.call for write, _ in ran]
             # A request without statements settles a lost commit, which no full disk may prevent.
             if reply.changes or any(write.request.statements for write, _ in ran):
                 effects = [effect_of(reply, place) for place in range(len(ran))]
-                await self._stage(last, permit, reply.changes, effects)
+                await self._stage(calls, permit, reply.changes, effects)
             if not all(_is_wanted(write) for write, _ in ran):
                 # A client has timed out, left or lost its credential, and its error promised that
                 # the write did not happen. So the batch must not be sent.
@@ -352,7 +366,7 @@ class Writer:
                 return
             for write, _ in ran:
                 write.sent = True
-            await self._send(permit, Batch(origins, reply.changes, keys), last.deadline)
+            await self._send(permit, Batch(origins, reply.changes, keys), calls)
         for write, outcome in ran:
             _answer(
                 write,
@@ -385,13 +399,20 @@ class Writer:
         origins: Sequence[object],
         *,
         effect: Effect | None,
+        waiting: Sequence[Call] = (),
     ) -> None:
         """Replicate a change set that :meth:`run` has produced. The caller must still hold the
-        write lock. Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
+        write lock. If other calls can repeat this one, ``waiting`` has them all, and may grow
+        meanwhile.
+
+        Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
         :class:`ApiError`."""
+        calls = waiting or [call]
         try:
             self._check_quota(changes, keyed=bool(keys))
-            await self._stage(call, permit, changes, [effect])
+            await self._stage(calls, permit, changes, [effect])
+        except _Unwanted as error:
+            raise error.problem from None
         except _NoRoom as error:
             raise ApiError(error.failure.type, error.failure.detail) from None
         try:
@@ -399,7 +420,7 @@ class Writer:
         except ApiError:
             await self._unstage(permit, changes)
             raise
-        await self._send(permit, Batch(origins, changes, keys), call.deadline)
+        await self._send(permit, Batch(origins, changes, keys), calls)
 
     async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
         """Change the database's setting. Raises :class:`Retry` and :class:`ApiError`."""
@@ -408,7 +429,7 @@ class Writer:
             await self._ready(call, permit)
             call.caller.check()
             about = origin(call, [Statement("-- settings", "", entry=0)], Effect())
-            await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
+            await self._send(permit, Batch([about], foreign_keys=enabled), [call])
         finally:
             self.release()
 
@@ -433,15 +454,15 @@ class Writer:
         if failure := failure or storage.over_max_size(gate.incarnation, changes):
             raise _NoRoom(failure)
 
-    async def _check_disks(self, call: Call, *, deletes: bool) -> None:
-        await self.yield_to_healthy(call.deadline)
+    async def _check_disks(self, deadline: float, *, deletes: bool) -> None:
+        await self.yield_to_healthy(deadline)
         failure = self._services.storage.disk_failure(self._replica.gate.incarnation)
         if failure is not None and not deletes:
             raise _NoRoom(failure)
 
     async def _stage(
         self,
-        call: Call,
+        calls: Sequence[Call],
         permit: Permit,
         changes: ChangeSet | None,
         effects: Sequence[Effect | None],
@@ -449,22 +470,29 @@ class Writer:
         """Check that the disks have room for a change set, and send its stages. They commit
         nothing, whatever their outcome is."""
         deletes = only_deletes(changes, effects)
-        await self._check_disks(call, deletes=deletes)
+        await self._check_disks(_deadline_of(calls), deletes=deletes)
         grows = changes is not None and changes.growth > 0
         pages, in_use = (changes.pages, changes.in_use) if changes else (0, 0)
         await self.stages.check_room(pages, in_use, deletes=deletes, grows=grows)
         count = changes.stages if changes else 0
         if count > len(self.stages):
             raise Crashed(late=False)
+        wanted_at = clock.monotonic()
         try:
             for number in range(count):
-                if seconds_until(call.deadline) <= 0:
-                    raise ApiError("query-timeout", call.too_late)
-                await self._check_disks(call, deletes=deletes)
+                deadline = _deadline_of(calls)
+                if clock.monotonic() >= deadline:
+                    raise _Unwanted(ApiError("query-timeout", calls[0].too_late))
+                if (problem := unwanted(calls)) is None:
+                    wanted_at = clock.monotonic()
+                elif clock.monotonic() > wanted_at + REPEATED_WITHIN_S:
+                    raise _Unwanted(problem)
+                await self._check_disks(deadline, deletes=deletes)
                 edits = await self.stages.read(len(self.stages) - count + number)
                 write = partial(batch.stage, number=number, edits=edits)
-                await self._apply(permit, write, call.deadline)
-        except _NoRoom:
+                await self._apply(permit, write, deadline)
+                _report_progress(calls)
+        except (_NoRoom, _Unwanted):
             await self._unstage(permit, changes)
             raise
         except ApiError as problem:
@@ -481,15 +509,20 @@ class Writer:
             with suppress(Retry, ApiError):
                 await self._apply(permit, partial(batch.stage, number=0, edits=None), 0.0)
 
-    async def _send(self, permit: Permit, what: Batch, deadline: float) -> None:
-        stages = what.changes.stages if what.changes else 0
-        applied = asyncio.get_running_loop().time() + _COMMIT_S + stages * _APPLY_STAGE_S
-        await self._apply(permit, what.statements, max(deadline, applied))
+    async def _send(self, permit: Permit, what: Batch, calls: Sequence[Call]) -> None:
+        is_large = what.changes is not None and what.changes.stages > 0
+        on_progress = partial(_report_progress, calls) if is_large else None
+        await self._apply(permit, what.statements, _deadline_of(calls), on_progress)
 
     async def _apply(
-        self, permit: Permit, write: Callable[[WriterState], list[Sql]], deadline: float
+        self,
+        permit: Permit,
+        write: Callable[[WriterState], list[Sql]],
+        deadline: float,
+        on_progress: Callable[[], None] | None = None,
     ) -> None:
-        """Send the batch that ``write`` gives for this writer's position."""
+        """Send the batch that ``write`` gives for this writer's position. With ``on_progress``, the
+        time that is left until ``deadline`` counts from rqlited's last progress."""
         position, self._position = self._position, None
         if position is None:
             raise Fenced
@@ -497,9 +530,18 @@ class Writer:
             command = batch.encoded(batch.dated(write(position), clock.now_ns()))
         except batch.Invalid:
             raise Crashed(late=False) from None
-        deadline = max(deadline, asyncio.get_running_loop().time() + _COMMIT_S)
+        deadline = max(deadline, clock.monotonic() + _COMMIT_S)
         try:
-            results = await self._replica.execute(permit, command, deadline)
+            if on_progress is None:
+                results = await self._replica.execute(permit, command, deadline)
+            else:
+                execution = self._replica.execute(permit, command, math.inf)
+                seconds = deadline - clock.monotonic()
+                try:
+                    results = await self._replica.while_applying(execution, seconds, on_progress)
+                finally:  # The outcome may still have to be checked or resolved.
+                    deadline = max(deadline, clock.monotonic() + _COMMIT_S)
+                on_progress()
             committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
             self._replica.distrust()
@@ -641,6 +683,15 @@ async def _await_cluster_time(call: Call) -> None:
         if seconds_until(call.deadline) <= 0:
             raise Retry(ApiError("unavailable", "the node has just started"))
         await asyncio.sleep(_POLL_S)
+
+
+def _deadline_of(calls: Sequence[Call]) -> float:
+    return max(call.deadline for call in calls)
+
+
+def _report_progress(calls: Sequence[Call]) -> None:
+    for call in calls:
+        call.report_progress()
 
 
 def _locked() -> ApiError:

@@ -117,8 +117,9 @@ class Sandbox:
     ) -> Reply:
         """Its reply, shortly after this loop time at the latest. A long job is ended when all of
         ``calls`` were cancelled. The holder of the write lock gives
-        ``stages``, which gets those of the reply's change set. ``past`` has the paths of the files
-        for :attr:`SandboxJob.past`.
+        ``stages``, which gets those of the reply's change set. SQLite's work is over by then, so
+        each stage is progress for a job with one request. ``past`` has the paths of the files for
+        :attr:`SandboxJob.past`.
 
         Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened or were replaced,
         :class:`ApiError` if the job was cancelled or has exceeded its database's budget, and what
@@ -156,6 +157,9 @@ class Sandbox:
                 elif stages is not None:
                     async with asyncio.timeout_at(deadline):
                         await stages.add(reply.stage)
+                    for call in calls if len(job.requests) == 1 else ():
+                        call.report_progress()
+                        deadline = max(deadline, call.deadline)
                 else:
                     raise Ended
         except (Ended, msgspec.MsgspecError, TimeoutError):

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 from msgspec.structs import replace
 
 from runtime.channel.worker_config import WorkerConfig
@@ -33,6 +34,12 @@ from runtime.requests.problems import ApiError, Retry
 from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
 from runtime.sql.normalization import normalized
 from runtime.sql.work import Migrate, Ping, SetForeignKeys
+
+_IF_LARGE: Final = (
+    "; if it changes much data, run it in a session (/v1/database/session), where replication does "
+    "not count towards the timeout, or as a migration (`torpor migrate push`)"
+)
+"""The advice for a write whose fixed deadline has passed (R37)."""
 
 
 @frozen
@@ -181,7 +188,16 @@ class Executor:
 
 
 async def _write(call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
-    return _unless_behind(await local.writer.submit(call, permit, request))
+    advice = "" if call.extendable else _IF_LARGE
+    try:
+        outcome = await local.writer.submit(call, permit, request)
+    except ApiError as problem:
+        if problem.type != "query-timeout" or problem.may_have_committed:
+            raise
+        raise evolve(problem, detail=problem.detail + advice) from None
+    if (failure := outcome.error) is not None and failure.type == "query-timeout":
+        outcome.error = replace(failure, detail=failure.detail + advice)
+    return _unless_behind(outcome)
 
 
 async def _read(call: Call, request: Request, local: Local, permit: Permit) -> Outcome:

@@ -77,6 +77,8 @@ class Kind:
     """Send no further calls, and close the link after the last result."""
     UNWANTED = 10
     """The call was cancelled. The receiver ends it if that is still possible, and answers it."""
+    PROGRESS = 11
+    """The receiver has extended the call's deadline, and the sender has to do the same."""
 
 
 class Abandoned(Broken):
@@ -329,6 +331,9 @@ class Link(_Frames):
 
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         if (pending := self._pending.get(number)) is not None:
+            if kind == Kind.PROGRESS:
+                pending.call.report_progress()
+                return
             if kind != Kind.CHUNK:
                 del self._pending[number]
             if not pending.answer.done():
@@ -424,7 +429,7 @@ class IncomingLink(_Frames):
 
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         if kind == Kind.CALL:
-            self._tickets[number] = Ticket()
+            self._tickets[number] = Ticket(on_progress=partial(self._send, Kind.PROGRESS, number))
             task = self._running[number] = self._loop.create_task(self._run(number, message))
             self._tasks.add(task)
         elif kind == Kind.PING:

@@ -13,7 +13,7 @@
 - A call that resumes a Raft group first waits for a slot (:mod:`runtime.gateway.routing.limiter`).
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
   starts an election if it is dead.
-- Every call ends by its deadline (R37).
+- Every call ends by its deadline (R37), which only the progress of a large change extends.
 """
 
 from __future__ import annotations
@@ -261,7 +261,7 @@ class Router:
         """Call ``here`` where ``place`` requires, with retries, and return its result. If that is
         on another node or worker, ``work`` is sent there instead. Raises :class:`ApiError`."""
         detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
-        until, name = call.deadline - _MIN_RETRY_S, work.database
+        until, name = math.inf, work.database
         limiter = self._forwarded_calls if call.caller.forwarded else self._own_calls
         tries = 0
         while True:
@@ -296,7 +296,8 @@ class Router:
             if call.caller.forwarded:
                 raise ApiError("not-leading", problem.detail)
             # The time for retries counts from the first failure, because the first attempt may have
-            # waited long for a disk.
+            # waited long for a disk, or have replicated a part of a large change.
+            until = min(until, call.deadline - _MIN_RETRY_S)
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.caller.app, name)
             # While no member responds at all, request a new route only once.

@@ -86,7 +86,7 @@ class KnownSets:
 
 class SchemaGate:
     """Brings a database up to the schema of its set before a call runs. ``timeout_s`` is how long
-    the migration of one database may take."""
+    SQLite may take for the migration of one database."""
 
     def __init__(
         self,
@@ -172,7 +172,7 @@ class SchemaGate:
             failure = msgspec.json.encode(
                 MigrationFailed(app=call.app, name=name, fault=result.fault)
             )
-            report = replace(own, caller=_NODE, deadline=loop.time() + LOADING_S)
+            report = replace(own, caller=_NODE).with_timeout(LOADING_S)
             with suppress(ApiError):  # the next try reports it again
                 await self._queues.operate(FAILED, report, failure)
             self._known.failed.add((call.app, name))
@@ -185,6 +185,8 @@ class SchemaGate:
         """Have the database's writer migrate it. Raises :class:`ApiError` only for transient
         causes. The failure of a migration itself is in the result."""
         call = replace(call, writes=True, once=True, creates=False)
+        if not call.caller.forwarded:  # An older gateway would not understand a report of progress.
+            call = replace(call, extendable=True)
         return await self._router.run(call, wanted, "writer", self._one_at_a_time)
 
     async def _one_at_a_time(
@@ -194,12 +196,13 @@ class SchemaGate:
         # Run one migration at a time. A repeated migration would change nothing, but an undo would
         # mistake it for the original one.
         async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
+            call.report_progress()  # The wait for a wake, or for another attempt, does not count.
             return await self._apply(call, local, permit, wanted)
 
     async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
         """Apply the missing migrations in order. The set is looked up again before each one, so
         that a pause or an undo stops the remaining ones."""
-        call = replace(call, deadline=call.deadline - _MARGIN_S)
+        call = call.with_timeout(call.timeout_s - _MARGIN_S)
         has = 0
         while (found := self._known.of(call.app, wanted.database)) is not None:
             plan, last = found.plan, min(wanted.number, found.allowed)

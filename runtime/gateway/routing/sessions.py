@@ -326,7 +326,13 @@ class Sessions:
                     effect = effect_of(reply, 0)
                     about = origin(call, [*session.written.values()], effect)
                     await writer.commit(
-                        call, session.permit, reply.changes, keys, [about], effect=effect
+                        call,
+                        session.permit,
+                        reply.changes,
+                        keys,
+                        [about],
+                        effect=effect,
+                        waiting=session.calls,
                     )
                     outcome.results += last
                     session.committed, key = True, ""
@@ -414,11 +420,15 @@ class Sessions:
         number = step.number
         if number == session.number and session.calls:
             session.calls.append(call)
-        try:
-            async with asyncio.timeout_at(call.deadline):
-                await session.steps.acquire()
-        except TimeoutError:
-            raise ApiError("query-timeout", call.too_late, call.writes) from None
+        while True:
+            deadline = call.deadline
+            try:
+                async with asyncio.timeout_at(deadline):
+                    await session.steps.acquire()
+                break
+            except TimeoutError:
+                if call.deadline == deadline:  # Otherwise the step that it repeats has progressed.
+                    raise ApiError("query-timeout", call.too_late, call.writes) from None
         try:
             if number < session.number:
                 if session.sandbox is None:

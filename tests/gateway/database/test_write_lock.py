@@ -7,6 +7,7 @@ Each test needs a fault at one exact step of a write, which a real rqlited canno
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
@@ -16,6 +17,7 @@ from typing import Any
 
 import orjson
 import pytest
+from msgspec.structs import replace
 
 from runtime.channel.frames import Gate
 from runtime.gateway.database.gates import Gates, Permit
@@ -24,9 +26,10 @@ from runtime.gateway.database.write_lock import Services, Writer
 from runtime.gateway.pool.sandboxes import Crashed, Source
 from runtime.gateway.pool.stages import Stages
 from runtime.gateway.pool.storage import Storage
+from runtime.machine import clock
 from runtime.machine.quota import KEYED, NOTHING, Full
 from runtime.pages.log_check import Row
-from runtime.requests.calls import Call, Caller
+from runtime.requests.calls import CLIENT_LEFT, Call, Caller, Validity
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import batch
 from runtime.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
@@ -118,6 +121,9 @@ class Leader:
 
     async def execute(self, permit: Permit, command: bytes, deadline: float) -> Any:
         return self.deliver(statements_of(command))
+
+    async def while_applying(self, request: Awaitable[Any], *_: object) -> Any:
+        return await request
 
     async def through_log(self, permit: Permit, target: str, body: bytes, deadline: float) -> Any:
         if not self.has_quorum:
@@ -371,6 +377,51 @@ async def test_large_write_leaves_no_stages_whether_it_commits_or_not(
     leader.deliver = after_first_stage
     assert await leader.write(LARGE) == expected
     assert (leader.rows(), leader.count("staged")) == ([1] if expected == "ok" else [], 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("extendable", "stage_s", "client_leaves", "expected"),
+    [
+        (True, 40, False, "ok"),
+        (False, 40, False, "query-timeout"),
+        (True, 70, False, "query-timeout"),
+        (True, 40, True, "rejected"),
+    ],
+)
+@in_asyncio
+async def test_R37_stages_extend_a_deadline_while_they_progress_and_are_wanted(
+    leader: Leader,
+    monkeypatch: pytest.MonkeyPatch,
+    extendable: bool,
+    stage_s: float,
+    client_leaves: bool,
+    expected: str,
+) -> None:
+    """The timeout is 60 s, and each of the four stages moves the clock forward."""
+    writer = leader.writer
+    caller = Caller("shop", validity=Validity(math.inf))
+    call = replace(leader.call(), caller=caller, extendable=extendable)
+    sent = []
+
+    def slowly(statements: list[batch.Sql]) -> Any:
+        sent.append(statements)
+        call.ticket.cancelled = CLIENT_LEFT if client_leaves else ""
+        return leader.apply(statements)
+
+    async def insert(position: WriterState) -> Reply:
+        job = SandboxJob("", [request("INSERT INTO t VALUES (1, randomblob(2300000))")], position)
+        return await leader.run(None, leader.source, job, None, 0, writer.stages)
+
+    leader.deliver = slowly
+    monkeypatch.setattr(clock, "monotonic", lambda: time.monotonic() + stage_s * len(sent))
+    await writer.acquire(call.deadline)
+    reply = await writer.run(call, leader.permit, insert)
+    commit = writer.commit(call, leader.permit, reply.changes, [], [], effect=None)
+    assert await result_of(commit) == expected
+    writer.release()
+    assert (leader.rows(), leader.count("staged")) == ([1] if expected == "ok" else [], 0)
+    assert (len(sent) > reply.changes.stages) == (expected == "ok")
 
 
 # Sessions and maintenance.

@@ -77,6 +77,22 @@ def test_each_call_gets_its_own_result_while_an_earlier_one_waits() -> None:
     play(story())
 
 
+@pytest.mark.parametrize("extendable", [True, False])
+def test_R37_progress_at_the_receiver_moves_only_an_extendable_deadline(extendable: bool) -> None:
+    async def progress(received: Call, work: Work) -> Outcome:
+        received.report_progress()
+        return await echo(received, work)
+
+    async def story() -> None:
+        link, incoming = await connected(progress)
+        sent = replace(call(), extendable=extendable)
+        await link.submit(sent, request("text"))
+        assert (sent.deadline > sent.base_deadline) == extendable
+        await closed(link, incoming)
+
+    play(story())
+
+
 @pytest.mark.parametrize("large", ["x" * (16 << 20), str(16 << 20)], ids=["call", "result"])
 def test_small_calls_overtake_a_large_message(large: str) -> None:
     async def story() -> None:

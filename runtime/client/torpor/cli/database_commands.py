@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 import click
 from attrs import asdict, evolve
@@ -36,6 +37,10 @@ from torpor.cli.target import (
     target,
 )
 from torpor.cli.transfers import export
+
+_SESSION_S: Final = 86_400.0
+"""The timeout of a statement in seconds. A large commit may take any time while it makes progress,
+and the gateway limits all other work."""
 
 
 @click.command("sql")
@@ -105,7 +110,7 @@ def sql(
             raise click.UsageError("--dry-run needs its statements in -c, or on standard input")
         _dry_run(admin, where, [*command] or [sys.stdin.read()], as_json=mode in ("json", "ndjson"))
         return
-    client = where.client()
+    client = where.client(timeout=_SESSION_S)
     connection = dbapi.connect(
         autocommit=True,
         app=where.app,

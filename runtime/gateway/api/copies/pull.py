@@ -16,7 +16,6 @@ from typing import Final
 
 import msgspec
 from attrs import frozen
-from msgspec.structs import replace
 
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.statements import error_of
@@ -140,8 +139,7 @@ class Pulls:
         call.check()
         if clock.monotonic() >= call.deadline:
             raise ApiError("query-timeout", call.too_late)
-        timeout_s = self.runs.config.query_timeout_s
-        call = replace(call, timeout_s=timeout_s, deadline=clock.monotonic() + timeout_s)
+        call = call.with_timeout(self.runs.config.query_timeout_s)
         request = Request([Statement(_TEXT, lexer.PAGES, [progress], 0)], database=name)
         outcome = await self.runs.read_passively(call, request)
         if outcome.error is not None:

@@ -127,8 +127,8 @@ class Upstream:
         try:
             return await answer
         except asyncio.CancelledError:
-            if done is None:
-                connection.abort()
+            if connection.answer is answer:  # It may have moved on to a later request.
+                connection.late()
             raise
 
     def _sweep(self) -> None:
