@@ -6,7 +6,8 @@ them when another change has come first. All raise :class:`runtime.requests.oper
        pause, failure ▼   │ resume, push
                       paused
 
-A set that is done can be paused too. ``undo`` leads from any state through undoing to undone.
+A set that is done can be paused too, or resumed if databases have failed.
+``undo`` leads from any state through undoing to undone.
 """
 
 from __future__ import annotations
@@ -18,15 +19,18 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from protocol.wire.records import Record
 from runtime.migrations.operations import Fault, Wave
 from runtime.requests.operations import Rejected
 from runtime.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
-from runtime.sql.sets import MigrationSet
+from runtime.sql.sets import ALL_OTHERS, MigrationSet
 
 SETS: Final = 32
 """The most migration sets that one application may have."""
 FAILURES: Final = 100
 """A set remembers at most this many failures, and drops the oldest."""
+SLOW: Final = 1000
+"""A set names at most this many slow databases. If there are more, all count as slow."""
 _NEWEST_ONLY: Final = frozenset({"alembic", "golang-migrate"})
 """Tools whose tables have only the newest migration, and would hide one that sorts before it."""
 _NEXT: Final[dict[Wave, Wave]] = {"first": "ten", "ten": "awake", "awake": "rest"}
@@ -107,15 +111,28 @@ def pushed(
         plan = replace(plan, baseline=baseline)
     if plan.last > old.plan.last:
         previous = old.target if old.released else old.previous
-        return MigrationSet(match, plan, previous, "rolling", "first", False, eager, force)
+        new = MigrationSet(match, plan, previous, "rolling", "first", False, eager, force)
+        return replace(new, failures=old.final_failures)
     new = replace(old, plan=plan)
-    if old.state in ("rolling", "paused"):
+    # A baseline may be all that the databases which have failed were lacking.
+    retries = plan.baseline != old.plan.baseline and bool(old.final_failures)
+    if retries or old.state in ("rolling", "paused"):
         return resumed(replace(new, eager=eager or old.eager), force=force)
     # An eager push without new migrations only wakes databases. So an undo still takes back the
     # earlier push, which brought the migrations.
     if eager:
         return replace(new, state="rolling", wave="rest", eager=True, released=True)
     return new
+
+
+def with_slow(migration_set: MigrationSet, slow: Mapping[str, int]) -> MigrationSet:
+    """Return the set with these databases added to :attr:`MigrationSet.slow`, if it is being rolled
+    out."""
+    if migration_set.state != "rolling":
+        return migration_set
+    slow = {**migration_set.slow, **slow}
+    listed = {name: slow[name] for name in sorted(slow, key=slow.__getitem__)[-SLOW:]}
+    return replace(migration_set, slow=listed | ({ALL_OTHERS: 0} if len(slow) > SLOW else {}))
 
 
 def _check_baseline(baseline: str, names: list[str]) -> None:
@@ -220,14 +237,17 @@ def paused(migration_set: MigrationSet) -> MigrationSet:
 
 
 def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
+    """Continue a paused rollout, or begin a wave for the databases that have failed. Their failures
+    stay until they have been tried, so that no client waits for that."""
     _check_not_undoing(migration_set)
-    if migration_set.state == "paused":
+    failures = migration_set.final_failures
+    if migration_set.state == "paused" or (failures and migration_set.state != "rolling"):
         return replace(
             migration_set,
             state="rolling",
             wave=migration_set.wave or "awake",
             force=force,
-            failures={},
+            failures=failures,
         )
     return (
         replace(migration_set, force=migration_set.force or force)
@@ -236,9 +256,14 @@ def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
     )
 
 
+def final(fault: Fault, record: Record) -> Fault:
+    """Return the fault as one that is final for the present contents of this database."""
+    restored = record.receipts[-1].generation if record.receipts else 0
+    return replace(fault, incarnation=record.incarnation, restored=restored)
+
+
 def noted(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
-    """Return the set with these errors of its databases recorded. This pauses nothing, and only a
-    status shows the errors."""
+    """Return the set with these errors of its databases recorded. This pauses nothing."""
     failures = migration_set.failures | dict(errors)
     return replace(migration_set, failures=dict([*failures.items()][-FAILURES:]))
 
@@ -261,8 +286,13 @@ def advanced(migration_set: MigrationSet) -> MigrationSet:
         return replace(migration_set, state="undone", force=False)
     wave = _NEXT.get(migration_set.wave)
     if wave is None or (wave == "rest" and not migration_set.eager):
+        slow = {
+            name: size
+            for name, size in migration_set.slow.items()
+            if name in migration_set.failures
+        }
         return replace(
-            migration_set, state="done", wave="", released=True, eager=False, force=False
+            migration_set, state="done", wave="", released=True, eager=False, force=False, slow=slow
         )
     return replace(migration_set, wave=wave)
 

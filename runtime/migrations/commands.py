@@ -15,16 +15,17 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from protocol.cluster import directory
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.migrations import changes, operations, undo
 from runtime.migrations.operations import DatabaseError, Rehearsal
-from runtime.migrations.rollouts import databases
+from runtime.migrations.rollouts import AT_A_TIME, databases
 from runtime.migrations.store import Sets, SetStore
 from runtime.migrations.tasks import Finding, Folder, Parsed, Task
 from runtime.requests.operations import Changed, OfApp, Rejected
-from runtime.scans.scanner import SandboxEnded, Scanner
+from runtime.scans.scanner import COMMITTING, SandboxEnded, Scanner
 from runtime.services.service import Service, handles
 from runtime.sql import sets
 from runtime.sql.plans import LARGEST, TOO_LARGE, Migration, Plan, Squash
@@ -37,14 +38,14 @@ _NAMED: Final = 10
 _WAVES: Final = {
     "first": "the first database is being migrated",
     "ten": "the next ten databases are being migrated",
-    "awake": "the databases that are awake are being migrated",
+    "awake": "the databases that are awake or slow are being migrated",
     "rest": "the hibernating databases are being woken and migrated",
 }
 
 
 class Migrations(Service):
-    """The handlers of ``torpor migrate``. ``state`` is only read, and ``timeout_s`` is how long the
-    migration of one database may take."""
+    """The handlers of ``torpor migrate``. ``state`` is only read, and ``timeout_s`` is how long
+    SQLite may take for the migration of one database."""
 
     def __init__(
         self, state: NodeState, store: SetStore, scanner: Scanner[Task, Finding], timeout_s: float
@@ -56,7 +57,8 @@ class Migrations(Service):
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
         folder = await self._parsed(given)
         pushed = await self._pushing(given, folder)
-        return await self._rehearse(given, pushed(self._stored(given)).plan, folder)
+        rehearsal, _ = await self._rehearse(given, pushed(self._stored(given)).plan, folder)
+        return rehearsal
 
     @handles(operations.PUSH)
     async def push(self, given: operations.PushMigrations) -> operations.Pushed:
@@ -74,11 +76,14 @@ class Migrations(Service):
             new.plan.digest(new.plan.last),
             new.plan.baseline,
         )
+        slow: dict[str, int] = {}
         if new.state == "rolling" or not is_same:
-            rehearsal = await self._rehearse(given, new.plan, folder)
+            rehearsal, slow = await self._rehearse(given, new.plan, folder)
             if rehearsal.new_database or (rehearsal.failed and not given.force):
                 raise Rejected(_why_not(rehearsal), "migration-failed")
-        stored = await self._store.change(given.app, lambda now: changes.put(now, pushed(now)))
+        stored = await self._store.change(
+            given.app, lambda now: changes.put(now, changes.with_slow(pushed(now), slow))
+        )
         migration_set = changes.find(stored, given.match)
         what = "was pushed before" if is_same else "is stored"
         what = "is being rolled out" if migration_set.state == "rolling" else what
@@ -131,7 +136,8 @@ class Migrations(Service):
 
     async def _rehearse(
         self, given: operations.OfSet, plan: Plan, folder: list[Migration]
-    ) -> Rehearsal:
+    ) -> tuple[Rehearsal, dict[str, int]]:
+        """Return the result of a rehearsal, and its value for :attr:`MigrationSet.slow`."""
         order = [migration.name for migration in folder]
         task = Task(
             plan,
@@ -151,7 +157,12 @@ class Migrations(Service):
             for database in report.databases
             if database.drift
         ]
-        return Rehearsal(
+        slow = {
+            database.database: database.changed_bytes
+            for database in report.databases
+            if database.is_slow and database.recorded < plan.last
+        }
+        rehearsal = Rehearsal(
             number=plan.last,
             databases=len(report.databases),
             behind=sum(database.number != plan.last for database in report.databases),
@@ -166,9 +177,11 @@ class Migrations(Service):
             slowest=slowest.database if slowest else "",
             slowest_seconds=slowest.expected_seconds if slowest else 0.0,
             slowest_bytes=slowest.changed_bytes if slowest else 0,
+            sql_seconds=max((database.seconds for database in report.databases), default=0.0),
             timeout_seconds=self._timeout_s,
             seconds=report.seconds,
         )
+        return rehearsal, slow
 
     @handles(operations.CHECK_IMPORT)
     async def check_import(self, given: operations.CheckImport) -> None:
@@ -270,6 +283,8 @@ class Migrations(Service):
     @handles(operations.FAILED)
     async def failed(self, given: operations.MigrationFailed) -> Changed:
         """Record a worker's report of a database that it could not migrate for a client."""
+        record = directory.chosen(self._state, DatabaseName(given.app, given.name).internal)
+        fault = given.fault if record is None else changes.final(given.fault, record)
 
         def noted(now: Sets) -> Sets:
             migration_set = sets.set_of(now, given.name)
@@ -277,15 +292,16 @@ class Migrations(Service):
                 return now
             # Record only a database's first failure. It may fail in ever new ways, and each would
             # be a write that all nodes read.
-            known = (
-                given.name in migration_set.failures
-                or len(migration_set.failures) >= changes.FAILURES
-            )
-            return (
-                now
-                if known
-                else changes.put(now, changes.failed(migration_set, {given.name: given.fault}))
-            )
+            if (earlier := migration_set.failures.get(given.name)) is None:
+                known = len(migration_set.failures) >= changes.FAILURES
+            else:
+                known = (earlier.incarnation, earlier.restored) == (
+                    fault.incarnation,
+                    fault.restored,
+                )
+            if known:
+                return now
+            return changes.put(now, changes.failed(migration_set, {given.name: fault}))
 
         if noted(stored := self._store.of_app.get(given.app, ())) != stored:
             await self._store.change(given.app, noted)
@@ -332,7 +348,7 @@ class Migrations(Service):
             schemas=[operations.SchemaCount(*pair) for pair in sorted(numbers.items())],
             unknown=len(found) - numbers.total(),
             failures=failures[:LISTED],
-            detail=f"{summary}; {_doing(migration_set)}",
+            detail="; ".join([summary, _doing(migration_set), *_progress(migration_set, found)]),
         )
 
 
@@ -341,17 +357,43 @@ def _error(of_set: MigrationSet, finding: Finding) -> str:
     fault = of_set.failures.get(finding.database)
     if fault in undo.REASONS:
         return undo.REASONS[fault]
+    if finding.error == COMMITTING:
+        return ""
     # During an undo, it is no error to have a withdrawn migration.
     if finding.error and not (of_set.state == "undoing" and finding.unknown[0]):
         return finding.error
     if fault is None:
         return ""
+    retry = ", and `torpor migrate resume` tries again" if fault.incarnation else ""
     if not fault.number:
-        return f"it could not be reached ({fault.problem})"
+        return f"it could not be reached ({fault.problem}){retry}"
     return (
         f"the migration to schema {fault.number} has failed with {fault.code or fault.problem}: "
-        "`torpor migrate check` names the statement and the row"
+        f"`torpor migrate check` names the statement and the row{retry}"
     )
+
+
+def _progress(of_set: MigrationSet, findings: list[Finding]) -> list[str]:
+    """Describe how far a rollout has come with those slow databases that are furthest."""
+    pending = [
+        finding
+        for finding in findings
+        if of_set.state == "rolling"
+        and finding.database in of_set.slow
+        and finding.recorded < of_set.plan.last
+    ]
+    pending.sort(key=lambda finding: (finding.error != COMMITTING, -finding.staged_bytes))
+    texts: list[str] = []
+    for finding in pending[:AT_A_TIME]:
+        if finding.error == COMMITTING:
+            doing = "is committing"
+        elif finding.staged_bytes:
+            total = max(of_set.slow[finding.database], finding.staged_bytes)
+            doing = f"has replicated {finding.staged_bytes / 1e6:.0f} of about {total / 1e6:.0f} MB"
+        else:
+            doing = "is waiting, or running its statements"
+        texts.append(f"{finding.database} {doing}")
+    return texts
 
 
 def _doing(migration_set: MigrationSet) -> str:
@@ -360,7 +402,7 @@ def _doing(migration_set: MigrationSet) -> str:
     if migration_set.state == "paused":
         return f"it is paused, and no further database goes beyond schema {migration_set.allowed}"
     if migration_set.state == "done":
-        return "any other is migrated before its next statement"
+        return "any other is migrated before its next statement, unless it has failed"
     restored = "are being restored" if migration_set.state == "undoing" else "were to be restored"
     return f"those that had {_withdrawn(migration_set)} {restored}"
 

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from protocol.wire.versions import Since
 from runtime.requests.operations import (
     COPY_S,
     Changed,
@@ -55,7 +56,8 @@ class CheckMigrations(OfSet, frozen=True, kw_only=True):
 class Rehearsal(Struct, frozen=True):
     """What the migrations through `number` would do. Of the `databases`, so many are `behind`, have
     `adopted` some from their tool's own table, have `failed`, or have `drifted` from what their
-    migrations give. The lists name at most 100. `new_database`: the error on an empty one."""
+    migrations give. The lists name at most 100. `new_database`: the error on an empty one.
+    `sql_seconds`: the longest time that SQLite has taken, which `timeout_seconds` limits."""
 
     number: int
     databases: int
@@ -69,6 +71,7 @@ class Rehearsal(Struct, frozen=True):
     slowest: str
     slowest_seconds: float
     slowest_bytes: int
+    sql_seconds: float
     timeout_seconds: float
     seconds: float
 
@@ -224,7 +227,7 @@ RESUME: Final = Operation(
     changes=True,
     timeout_s=_ALL_NODES_S,
     path="migration/resume",
-    summary="Continue a rollout that is paused",
+    summary="Continue a paused rollout, or retry the databases that have failed",
     example=_SET,
     problems=_PROBLEMS,
 )
@@ -277,6 +280,11 @@ class Fault(Struct, frozen=True, omit_defaults=True):
     """The schema whose migration has failed; 0 if none has run."""
     code: Annotated[str, Meta(pattern="^(SQLITE_[A-Z_]{1,32})?$")] = ""
     """SQLite's extended result code."""
+    incarnation: Annotated[str, Since(5)] = ""
+    restored: Annotated[int, Since(5)] = 0
+    """These two make the failure *final*: no statement tries the migration again while the database
+    has this incarnation, and this generation from its last restore. So a new or restored database
+    of the same name is migrated as usual."""
 
 
 class MigrationFailed(OneDatabase, frozen=True, kw_only=True):

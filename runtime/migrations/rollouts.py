@@ -9,6 +9,7 @@ See ``specs/design/migrations.md#rollouts``.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from fnmatch import fnmatchcase
 from functools import partial
@@ -43,8 +44,8 @@ from runtime.workers.workers import GatewayHost
 AT_A_TIME: Final = 4
 """How many databases of one set are migrated at a time. Clients' wakes compete with these."""
 UNAVAILABLE_S: Final = 120.0
-"""A database that cannot be reached for this long is listed and left behind. That pauses nothing,
-since its next statement migrates it."""
+"""A database that cannot be reached for this long is listed and left behind. That pauses nothing.
+Its next statement migrates it, unless it is slow."""
 _POLL_S: Final = 0.25
 _RETRY_S: Final = 1.0
 _FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
@@ -148,7 +149,10 @@ class Rollouts(Service):
                 try:
                     error = await self._until_done(partial(do, migration_set, record), wanted)
                 except Rejected as rejected:
-                    unreached[record.creation.name] = Fault(rejected.problem)
+                    fault = Fault(rejected.problem)
+                    if migration_set.needs_rollout(record.creation.name):
+                        fault = changes.final(fault, record)
+                    unreached[record.creation.name] = fault
                     continue
                 if error is not None:
                     errors[record.creation.name] = error
@@ -166,7 +170,9 @@ class Rollouts(Service):
                 for _ in range(AT_A_TIME):
                     nursery.start_soon(work, records)
             if wanted():
-                await change(partial(_after, errors=errors, unreached=unreached))
+                await change(
+                    partial(_after, began=migration_set, errors=errors, unreached=unreached)
+                )
                 log.info(
                     "wave ended",
                     app=app,
@@ -193,7 +199,18 @@ class Rollouts(Service):
         if migration_set.wave in _FIRST:
             return records[_FIRST[migration_set.wave]]
         if migration_set.wave == "awake":
-            return [record for record in records if record.phase == "active"]
+            awake = [record for record in records if record.phase == "active"]
+            slow_or_failed = [
+                record
+                for record in records[len(awake) :]
+                if migration_set.needs_rollout(record.creation.name)
+            ]
+            return awake + await self._not_done(migration_set, slow_or_failed)
+        return await self._not_done(migration_set, records)
+
+    async def _not_done(self, migration_set: MigrationSet, records: list[Record]) -> list[Record]:
+        """Return those of these databases that still have to be migrated, or restored by an undo.
+        This wakes none."""
         found = await self._scanner.run(records, _survey(migration_set))
         reached = (
             range(migration_set.previous + 1)
@@ -213,13 +230,15 @@ class Rollouts(Service):
         """Call ``do`` and return its result, retrying after errors that may pass. Raises
         :class:`Rejected` if they last for :data:`UNAVAILABLE_S`. Returns None if the database is
         gone or the work is no longer wanted."""
-        until = trio.current_time() + UNAVAILABLE_S
+        until = math.inf
         while wanted():
             try:
                 return await do()
             except Rejected as rejected:
                 if rejected.problem == "no-such-database":
                     break
+                # The time counts from the first error, because an attempt may take much longer.
+                until = min(until, trio.current_time() + UNAVAILABLE_S)
                 if trio.current_time() > until:
                     raise
             await trio.sleep(_RETRY_S)
@@ -241,7 +260,9 @@ class Rollouts(Service):
             await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
         if result.number < last and result.fault is None:
             raise Rejected("its leader's node does not know the migration yet", "unavailable")
-        return result.fault
+        if result.fault is None:
+            return None
+        return changes.final(result.fault, self._state.records.get(record.incarnation, record))
 
     async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """Restore one database to its state before the withdrawn migrations. Its schema is read
@@ -277,7 +298,19 @@ def _survey(migration_set: MigrationSet) -> Task:
 
 
 def _after(
-    migration_set: MigrationSet, errors: dict[str, Fault], unreached: dict[str, Fault]
+    migration_set: MigrationSet,
+    began: MigrationSet,
+    errors: dict[str, Fault],
+    unreached: dict[str, Fault],
 ) -> MigrationSet:
+    """Return the set after a wave, which has begun with the set ``began``."""
     migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
-    return migration_set if migration_set.state == "paused" else changes.advanced(migration_set)
+    if migration_set.state == "paused":
+        return migration_set
+    if began.wave in ("awake", "rest"):  # These waves try all databases that have failed before.
+        fixed = began.final_failures.keys() - errors.keys() - unreached.keys()
+        failures = {
+            name: fault for name, fault in migration_set.failures.items() if name not in fixed
+        }
+        migration_set = replace(migration_set, failures=failures)
+    return changes.advanced(migration_set)

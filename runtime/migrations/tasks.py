@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import Struct, field
 
+from protocol.wire.versions import Since
 from runtime.scans import tasks
 from runtime.sql.plans import Migration, Plan
 
 REPLICATED_BYTES_PER_S: Final = 3e6
 """How fast a large change set reaches three replicas; see the guide's page on capacity."""
+WOKEN_BYTES_PER_S: Final = 50e6
+"""How fast the members of a large database copy it when it wakes."""
+SLOW_S: Final = 3.0
+"""A database is *slow* if a client would wait longer than this for its wake and its migration."""
 
 
 class Folder(Struct, tag=True):
@@ -57,11 +62,19 @@ class Finding(tasks.Finding):
     """The size of their change set."""
     drift: list[str] = field(default_factory=list[str])
     """How its schema differs from what the migrations that it has give on an empty database."""
+    file_bytes: Annotated[int, Since(5)] = 0
+    """The size of the database."""
+    staged_bytes: Annotated[int, Since(5)] = 0
+    """How much it has replicated of a large change set that is not committed yet."""
 
     @property
     def expected_seconds(self) -> float:
         """An estimate of how long the migrations will hold the write lock."""
         return self.seconds + self.changed_bytes / REPLICATED_BYTES_PER_S
+
+    @property
+    def is_slow(self) -> bool:
+        return self.expected_seconds + self.file_bytes / WOKEN_BYTES_PER_S > SLOW_S
 
 
 REHEARSAL: Final = tasks.Program(

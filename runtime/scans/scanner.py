@@ -64,6 +64,8 @@ _UNUSED_S: Final = 30.0
 _GRACE_S: Final = 5.0
 """SQLite notices a deadline only between two instructions, so a sandbox is killed this long after
 its deadline."""
+COMMITTING: Final = "it is committing a large change: try again later"
+"""The error of a task that runs no SQL, if the leader's file cannot be verified for that reason."""
 
 R = TypeVar("R")
 
@@ -256,7 +258,8 @@ class Scanner(Generic[T, F]):
         for key in asked.keys() & self._state.records.keys():
             record, finding = asked[key], found[key]
             report.databases.append(replace(finding, database=record.creation.name))
-            if record.phase == "hibernating" and finding.readable and not task.runs:
+            is_stable = record.phase == "hibernating" and finding.error != COMMITTING
+            if is_stable and finding.readable and not task.runs:
                 self._known[key] = (record.version, digest), finding
         report.databases.sort(key=lambda database: database.database)
         report.seconds = clock.monotonic() - began
@@ -477,8 +480,17 @@ class Scanner(Generic[T, F]):
         finding = self._finding()
         with suppress(OSError, RqliteError):
             if run is not None and run.ready and run.leader == run.spec.node_id:
-                await run.verify()
-                finding = await on(files.database, files.wal, files.wal_index)
+                wal = run.wal_state
+                try:
+                    await run.verify()
+                except RqliteError:
+                    # rqlited reports no status while it applies an entry. A quick task must not
+                    # fall back on history then, which would copy a large database for each poll.
+                    if order.task.runs or not run.is_serving or run.wal_state == wal:
+                        raise
+                    finding = self._finding(readable=True, error=COMMITTING)
+                else:
+                    finding = await on(files.database, files.wal, files.wal_index)
             elif run is not None and run.leader and order.redirects:
                 for member in record.members:
                     if record.node_id(member) == run.leader and member.peer in self._live():

@@ -58,6 +58,8 @@ _COUNTED: Final = re.compile(r", epoch = ([0-9]+), batches = max\(batches, ([0-9
 _DATED: Final = re.compile(r" /\* at ([0-9]+) \*/$")
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
+STAGED_BYTES: Final = f"SELECT coalesce(max(n) / {_STAGE_ROWS} + 1, 0) * {STAGE_BYTES} FROM staged"
+"""Selects the approximate size of the stages that the outer file has."""
 _LENGTH_BITS: Final = 13
 """The length of any edit fits in this many bits."""
 _EDITS: Final = (

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from protocol.wire.versions import Since
 from runtime.migrations.operations import Fault, RolloutState, Wave
 from runtime.sql.plans import Migration, Plan
 
 SYSTEM_APP: Final = "torpor-system"
 """The application of Torpor's own databases. Only operators reach it."""
+ALL_OTHERS: Final = "*"
+"""A key of :attr:`MigrationSet.slow` if the slow databases are too many to list."""
 
 
 class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -36,6 +39,21 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     """The migrations that an undo has removed."""
     failures: dict[str, Fault] = {}
     """The failures of the rollout, by the name of their database."""
+    slow: Annotated[dict[str, int], Since(5)] = {}
+    """The databases whose migration takes too long for a client to wait, by name. Each has the
+    bytes of its change set, as the rehearsal has predicted them."""
+
+    @property
+    def final_failures(self) -> dict[str, Fault]:
+        """The failures after which only a rollout tries again, and no client's statement."""
+        return {name: fault for name, fault in self.failures.items() if fault.incarnation}
+
+    def needs_rollout(self, name: str) -> bool:
+        """Return whether a rollout has to migrate this database even if it hibernates, because it
+        is slow or has failed."""
+        fault = self.failures.get(name)
+        has_failed = fault is not None and bool(fault.incarnation)
+        return has_failed or name in self.slow or ALL_OTHERS in self.slow
 
     @property
     def allowed(self) -> int:

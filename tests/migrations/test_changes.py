@@ -15,6 +15,7 @@ from runtime.sql.plans import Migration
 from runtime.sql.sets import MigrationSet
 
 ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
+FINAL = Fault("query-timeout", 3, incarnation="s1-1-aa")
 
 
 def after(story: str) -> MigrationSet:
@@ -32,6 +33,7 @@ def after(story: str) -> MigrationSet:
             of_set = {
                 "wave": changes.advanced,
                 "fails": lambda now: changes.failed(now, {"t-1": Fault("sql-error", 2)}),
+                "final": lambda now: changes.failed(now, {"t-1": FINAL}),
                 "pause": changes.paused,
                 "resume": lambda now: changes.resumed(now, force=False),
                 "undo": lambda now: changes.withdrawn(now, force=False),
@@ -55,6 +57,11 @@ def after(story: str) -> MigrationSet:
         ("3 waves 3e fails", "rolling", 3, 3),
         ("3 waves 4 fails", "paused", 3, 3),
         ("3 waves 3", "done", 3, 3),
+        # Only `resume` repeats a migration that has failed, and the schema stays released.
+        ("3 waves final 3", "done", 3, 3),
+        ("3 waves final resume", "rolling", 3, 3),
+        ("3 waves final resume final", "rolling", 3, 3),
+        ("3 waves resume", "done", 3, 3),
         # A push must not release what an operator has paused before it has been through the waves.
         ("3 waves pause", "paused", 1, 1),
         ("3 waves pause 4", "rolling", 1, 4),
@@ -78,6 +85,22 @@ def test_R95_each_sequence_of_commands_gives_the_expected_state_and_required_sch
 def test_P73_push_may_only_append_migrations(story: str, error: str) -> None:
     with pytest.raises(Rejected, match=error):
         after(story)
+
+
+@pytest.mark.parametrize("story", ["3 final resume", "3 waves final resume", "3 waves final 4"])
+def test_final_failure_stays_listed_until_a_wave_has_tried_its_database(story: str) -> None:
+    """Without the entry, the database's next statement would wait for the whole migration."""
+    of_set = after(f"1 waves {story}")
+    assert (of_set.state, of_set.failures) == ("rolling", {"t-1": FINAL})
+    assert (of_set.needs_rollout("t-1"), of_set.needs_rollout("t-2")) == (True, False)
+
+
+@pytest.mark.parametrize("count", [changes.SLOW, changes.SLOW + 1])
+def test_rollout_includes_every_slow_database_however_many_there_are(count: int) -> None:
+    slow = {f"t-{number}": number for number in range(count)}
+    of_set = changes.with_slow(changes.with_slow(after("1 waves 3"), slow), {})
+    assert all(map(of_set.needs_rollout, slow))
+    assert of_set.needs_rollout("t-quick") == (count > changes.SLOW)
 
 
 def test_R95_patterns_overlap_exactly_if_some_name_matches_both() -> None:

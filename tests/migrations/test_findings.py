@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from runtime.migrations.tasks import Finding
 from runtime.pages.layout import Edits
 from runtime.sandbox.inner import cost
-from runtime.sql.messages import Request, decode
+from runtime.sql.messages import STAGE_BYTES, Request, decode
 from tests.migrations.sandbox import (
     DATABASE,
     FOLDERS,
@@ -97,3 +98,21 @@ def test_rehearsal_predicts_the_size_of_the_change_set(
     size = sum(map(cost, [*stages, reply.changes.edits]))
     assert (predicted, len(batches) > 1) == (size, is_staged)
     assert size > 0
+
+
+def test_status_finds_how_much_of_a_large_change_is_replicated(tmp_path: Path) -> None:
+    plan = numbered("CREATE TABLE t (v)", "INSERT INTO t VALUES (randomblob(1200000))")
+    ran(file := tmp_path / "db", plan, 1)
+    assert rehearsed(file, plan, runs=False).staged_bytes == 0
+    with replica_with_sandbox(file) as (replica, sandbox):
+        reply = sandbox.prepare(Request([plan.statement(2, DATABASE)], seconds=60))
+        *stages, _ = sandbox.batches(reply, replica.position)
+        for statements in stages:
+            replica.apply(statements)
+    found = rehearsed(file, plan, runs=False)
+    assert (found.number, found.staged_bytes) == (1, 2 * STAGE_BYTES)
+
+
+def test_large_database_is_slow_even_for_a_small_change_because_of_its_wake() -> None:
+    assert not Finding(seconds=0.1, file_bytes=10**6).is_slow
+    assert Finding(seconds=0.1, file_bytes=10**9).is_slow

@@ -280,6 +280,29 @@ def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
         ["t-broken"],
     )
 
+    # No statement repeats the migration, and its failure does not outlive the database.
+    fleet.add("t-renewed")
+    assert "plan" not in fleet.database("t-renewed", 2).query("SELECT * FROM users").columns
+    fleet.database("t-renewed").drop()
+    fleet.database("t-renewed").execute("UPDATE users SET plan = 'paid'")
+    broken = fleet.database("t-broken")
+    broken.execute("DELETE FROM users WHERE id = 2")
+    assert "plan" not in broken.query("SELECT * FROM users").columns
+    fleet.admin().sleep("t-broken")
+    assert "3 of 3 databases have schema 2" in fleet.torpor("resume")
+
+
+def test_rollout_migrates_a_hibernating_database_only_if_it_is_slow(fleet: Fleet) -> None:
+    filler = "CREATE TABLE filler AS SELECT randomblob(10000000) FROM users WHERE id = 3"
+    fleet.write(USERS, PLANS + filler)
+    # The first two waves would take any eleven databases. After a pause, a push skips them.
+    fleet.torpor("push")
+    fleet.torpor("pause")
+    fleet.add("t-quick", "t-slow")
+    fleet.use("t-slow")
+    assert "1 of 2 databases have schema 2" in fleet.torpor("push")
+    assert fleet.database("t-slow", schema="any").query(PLAN).scalar() == "free"
+
 
 def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a_set(
     fleet: Fleet, tmp_path_factory: pytest.TempPathFactory

@@ -389,7 +389,8 @@ class AsyncAdmin:
     async def resume_migrations(
         self, match: str, *, app: str | None = None, force: bool = False
     ) -> str:
-        """Continue a rollout that is paused. Databases that have failed are tried again.
+        """Continue a rollout that is paused. Databases that have failed are tried again, also after
+        the rollout has ended.
 
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.

@@ -382,7 +382,8 @@ class Admin:
         return self._client.request(call, SET_S)
 
     def resume_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
-        """Continue a rollout that is paused. Databases that have failed are tried again.
+        """Continue a rollout that is paused. Databases that have failed are tried again, also after
+        the rollout has ended.
 
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.

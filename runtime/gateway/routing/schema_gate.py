@@ -6,7 +6,8 @@ the gateway have the database's writer migrate it, and repeat the call. No gatew
 database's schema, so wakes, creations, restores, forks and imports need no rule of their own (P72).
 
 If the migration fails, the node is notified, and the database serves with the schema that it has.
-A client that has named a schema never gets an older one.
+Once the set lists that failure, only a rollout tries again, because each attempt may keep the
+database's clients waiting for long. A client that has named a schema never gets an older one.
 
 See ``specs/design/migrations.md#the-schema-gate``.
 """
@@ -40,7 +41,8 @@ from runtime.sql.work import Migrate, Migrated
 LOADING_S: Final = 5.0
 """How long the calls of a new worker wait for the sets. Then they run without them."""
 RETRY_S: Final = 10.0
-"""A worker tries a migration that has failed again after this time, or when the sets change."""
+"""If the set does not list the failure of a migration, as when it has too many, a worker tries
+again after this time, or when the sets change."""
 _MARGIN_S: Final = 2.0
 """A migration times out this long before its call does, so that the timeout can be reported as the
 failure of that migration."""
@@ -136,7 +138,10 @@ class SchemaGate:
             number = max(number, call.schema)
             return replace(call, schema=number, schema_digest=found.plan.digest(number))
 
-        if not found.target or (call.app, name) in self._known.failed:
+        has_failed = (call.app, name) in self._known.failed or (
+            name in found.failures and await self._has_failed_finally(call, name, found)
+        )
+        if not found.target or has_failed:
             return await attempt(needing(0), request)
         try:
             return await attempt(needing(found.target), request)
@@ -145,6 +150,20 @@ class SchemaGate:
                 raise
         migrated = await self._shared(call, name, found.target)
         return await attempt(needing(migrated.number), request)
+
+    async def _has_failed_finally(self, call: Call, name: str, of_set: MigrationSet) -> bool:
+        """Return whether the failure that the set lists under this name forbids another attempt.
+        This does not wake the database. Raises :class:`ApiError`."""
+        fault = of_set.failures[name]
+        if not fault.incarnation or fault.number > of_set.target:
+            return False
+        try:
+            database = await self._queues.describe(call.app, name, call.deadline)
+        except ApiError as problem:
+            if problem.type != "no-such-database":
+                raise
+            return False
+        return (database.incarnation, database.restored) == (fault.incarnation, fault.restored)
 
     async def _shared(self, call: Call, name: str, number: int) -> Migrated:
         """Wait for the database's migration, and start it if necessary. All calls share one task,

@@ -24,6 +24,7 @@ from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.migrations.migrator import Migrator
 from runtime.sandbox.migrations.standing import Schema, differences
 from runtime.sandbox.session.errors import Failed
+from runtime.sql.batch import STAGED_BYTES
 from runtime.sql.messages import encode
 from runtime.sql.plans import LARGEST, Plan
 
@@ -48,6 +49,8 @@ class Rehearsal:
             migrator = connection.migrator()
             migrator.schemas = self._schemas
             if files:
+                finding.file_bytes = connection.file.xFileSize()
+                ((finding.staged_bytes,),) = connection.file.outer.query(STAGED_BYTES)
                 self._rehearse(migrator, database, finding)
                 finding.changed_bytes = sum(map(cost, connection.file.edits()))
             elif self._task.runs:

@@ -15,6 +15,9 @@ from torpor.cli.progress import progress
 from torpor.managed import migration_files
 
 _POLL_S: Final = 0.3
+_REPORT_S: Final = 3.0
+"""A rollout that takes longer than this prints its progress at this interval, and is polled no more
+often, because each poll reads all databases that are awake."""
 
 
 def _pattern(_context: click.Context, _parameter: click.Parameter, text: str | None) -> Any:
@@ -89,9 +92,9 @@ def check(admin: Admin, which: dict[str, str], **what: Any) -> None:
 @_no_wait
 @pass_admin
 def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **what: Any) -> None:
-    """Rehearse the migrations, then apply them: to one database, to ten, and to all that are awake.
-    From then on, every other database is migrated before its next statement, new ones too. A
-    failure pauses the rollout, and the exit code is 1."""
+    """Rehearse the migrations, then apply them: to one database, to ten, and to all that are awake
+    or would take long. From then on, every other database is migrated before its next statement,
+    new ones too. A failure pauses the rollout, and the exit code is 1."""
     admin.name_cluster()
     with progress("Rehearsing"):
         answer = admin.request("migrate push", **which, **what)
@@ -139,7 +142,8 @@ def pause(admin: Admin, which: dict[str, str]) -> None:
 @_no_wait
 @pass_admin
 def resume(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -> None:
-    """Continue a rollout that is paused. Databases that have failed are tried again."""
+    """Continue a rollout that is paused. Databases that have failed are tried again, also after the
+    rollout has ended."""
     which = _chosen(admin, which)
     admin.name_cluster()
     _finish(admin, which, admin.request("migrate resume", **which, force=force), no_wait=no_wait)
@@ -195,10 +199,16 @@ def _finish(
     now = _current(admin, which)
     with progress("Databases", now["databases"], unit="items") as advance:
         shown = 0
+        reported = ""
+        is_long_at = time.monotonic() + _REPORT_S
         while now["state"] in ("rolling", "undoing"):
             advance(now["current"] - shown)
             shown = now["current"]
-            time.sleep(_POLL_S)
+            is_long = time.monotonic() > is_long_at
+            if is_long and not admin.as_json and now["detail"] != reported:
+                reported = now["detail"]
+                echo(line(reported), err=True)
+            time.sleep(_REPORT_S if is_long else _POLL_S)
             now = _current(admin, which)
     admin.show(answer | {"status": now}, *_status(now))
     undoes = click.get_current_context().command is undo
@@ -230,7 +240,8 @@ def _rehearsal(found: Answered) -> list[str]:
             f"{found['slowest']} takes longest: about {found['slowest_seconds']:.0f} s, since it "
             f"changes {found['slowest_bytes'] / 1e6:.0f} MB; its other writes wait meanwhile"
         )
-    if found["slowest_seconds"] > found["timeout_seconds"] / 2:
+    # A node of 0.5 has no `sql_seconds`, and its timeout includes the replication.
+    if found.get("sql_seconds", found["slowest_seconds"]) > found["timeout_seconds"] / 2:
         lines.append(
             f"warning: it fails after {found['timeout_seconds']:.0f} s, so raise "
             "gateway.migration_timeout on all nodes first"
