@@ -96,6 +96,10 @@ class Leases:
             self._send(LeaseWanted(0, incarnation, again=lease.has_failed))
         return arrived < lease.until
 
+    def request_again(self, incarnation: str) -> None:
+        """Request a lease from all members, because an earlier request has brought none."""
+        self._send(LeaseWanted(0, incarnation, again=True))
+
     async def wait(self, incarnation: str, arrived: float) -> bool:
         """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
         lease = self._of(incarnation)
@@ -113,7 +117,7 @@ class Leases:
                 lease.has_failed = True
                 break
             if now >= repeat_at:
-                self._send(LeaseWanted(0, incarnation, again=True))
+                self.request_again(incarnation)
                 repeat_at = now + backoff.next()
             lease.granted.clear()
             with suppress(TimeoutError):

@@ -315,12 +315,13 @@ class Replica:
                 own = self._gates.again(permit)
                 check = asyncio.create_task(self._check(own, arrived, strong=strong))
                 self._checks[strong] = check
-            # A lease may still come while the check waits for its barrier.
             left = call.deadline - asyncio.get_running_loop().time()
             await asyncio.wait((check,), timeout=min(left, _WATCH_S))
             if not check.done():
                 if left <= _WATCH_S:
                     raise ApiError("query-timeout", call.too_late)
+                if not strong and self.trusted:  # The check's barrier may wait for much longer.
+                    leases.request_again(permit.incarnation)
             elif (retry := check.result()) is not None:
                 raise Retry(retry.problem)
         return 0
