@@ -71,9 +71,9 @@ class Rehearsal(Struct, frozen=True):
     slowest: str
     slowest_seconds: float
     slowest_bytes: int
-    sql_seconds: float
     timeout_seconds: float
     seconds: float
+    sql_seconds: float
 
 
 def _without_texts(given: CheckMigrations) -> dict[str, Any]:

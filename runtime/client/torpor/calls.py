@@ -395,8 +395,9 @@ def manage(
 
 def made(kind: type[T], members: Mapping[str, Any]) -> T:
     """Build a result of this class from its JSON. Unknown members are ignored, because a newer
-    gateway may send more than this client knows."""
-    return kind(**{field.name: members[field.name] for field in fields(kind)})
+    gateway may send more than this client knows. An older one may lack a field with a default."""
+    names = [field.name for field in fields(kind) if field.name in members]
+    return kind(**{name: members[name] for name in names})
 
 
 def _point(at: Point) -> str:

@@ -345,7 +345,8 @@ class Rehearsal:
     """What the migrations through ``number`` would do. Of the ``databases``, so many are
     ``behind``, have ``adopted`` some from their tool's own table, have ``failed``, or have
     ``drifted`` from what their migrations give. The lists name at most 100. ``new_database``: the
-    error on an empty one."""
+    error on an empty one. ``sql_seconds``: the longest time that SQLite has taken, which
+    ``timeout_seconds`` limits. It is 0 from a gateway of 0.5."""
 
     number: int
     databases: int
@@ -361,6 +362,7 @@ class Rehearsal:
     slowest_bytes: int
     timeout_seconds: float
     seconds: float
+    sql_seconds: float = 0.0
 
 
 def _rehearsal(members: dict[str, Any] | None) -> Rehearsal | None:
