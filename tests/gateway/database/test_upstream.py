@@ -12,6 +12,7 @@ from runtime.channel.frames import RaftPort
 from runtime.gateway.database.upstream.client import Upstream
 from runtime.gateway.database.upstream.connection import Broken, HttpConnection, NotSent, RaftTarget
 from runtime.gateway.database.upstream.pool import Pool
+from runtime.sql.messages import STAGE_BYTES
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
 
@@ -48,7 +49,7 @@ def against(
         server = Server()
         async with (
             asyncio.timeout(5),
-            await asyncio.start_server(server, "127.0.0.1", 0) as listening,
+            await asyncio.start_server(server, "127.0.0.1", 0, limit=2 * STAGE_BYTES) as listening,
         ):
             host, port = listening.sockets[0].getsockname()
             url = f"http://{host}:{port}"
@@ -130,6 +131,18 @@ def test_P30_a_late_batch_is_not_done_before_the_local_rqlited_has_responded() -
         server.answer()
         await done.wait()
         assert (await upstream.send(url, target, b"body", 99)).body == b"said"
+        assert server.connections == 1
+
+    against(story)
+
+
+def test_stages_of_a_large_transaction_share_one_connection() -> None:
+    async def story(server: Server, upstream: Upstream, url: str) -> None:
+        server.response = (4).to_bytes(8, "little") + b"said"
+        server.answer()
+        stage = bytes(STAGE_BYTES) + b"body"
+        for _ in range(2):
+            await upstream.send(url, raft_target(url, remote=False), stage, 99)
         assert server.connections == 1
 
     against(story)

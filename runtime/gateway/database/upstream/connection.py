@@ -19,13 +19,15 @@ import httptools
 from msgspec import Struct
 
 from runtime.channel.frames import RaftPort
+from runtime.sql.messages import STAGE_BYTES
 
 _FORWARDING: Final = b"\x02"
 """rqlite's header byte for its cluster service."""
 _LENGTH: Final = 8
 """The size of the length before each message of that service, in bytes."""
-_KEPT_BYTES: Final = 256 << 10
-"""A TLS connection is closed after a longer request, because its buffer never shrinks."""
+_KEPT_BYTES: Final = 2 * STAGE_BYTES
+"""A TLS connection is closed after a longer request, because its buffer never shrinks. The stages
+of a large transaction are shorter, or each of them would need a handshake."""
 
 
 class NotSent(Exception):
