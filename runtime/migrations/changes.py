@@ -12,7 +12,7 @@ A set that is done can be paused too, or resumed if databases have failed.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import takewhile
 from typing import Final
@@ -112,10 +112,10 @@ def pushed(
     if plan.last > old.plan.last:
         previous = old.target if old.released else old.previous
         new = MigrationSet(match, plan, previous, "rolling", "first", False, eager, force)
-        return replace(new, failures=old.final_failures)
+        return replace(new, failures=_final_failures(old), final=old.final)
     new = replace(old, plan=plan)
     # A baseline may be all that the databases which have failed were lacking.
-    retries = plan.baseline != old.plan.baseline and bool(old.final_failures)
+    retries = plan.baseline != old.plan.baseline and bool(old.final)
     if retries or old.state in ("rolling", "paused"):
         return resumed(replace(new, eager=eager or old.eager), force=force)
     # An eager push without new migrations only wakes databases. So an undo still takes back the
@@ -220,8 +220,7 @@ def with_baseline(migration_set: MigrationSet, database: str, baseline: str) -> 
     plan = replace(
         migration_set.plan, baselines=migration_set.plan.baselines | {database: baseline}
     )
-    failures = {name: error for name, error in migration_set.failures.items() if name != database}
-    return replace(migration_set, plan=plan, failures=failures)
+    return without_failures(replace(migration_set, plan=plan), {database})
 
 
 def _check_not_undoing(migration_set: MigrationSet) -> None:
@@ -240,7 +239,7 @@ def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
     """Continue a paused rollout, or begin a wave for the databases that have failed. Their failures
     stay until they have been tried, so that no client waits for that."""
     _check_not_undoing(migration_set)
-    failures = migration_set.final_failures
+    failures = _final_failures(migration_set)
     if migration_set.state == "paused" or (failures and migration_set.state != "rolling"):
         return replace(
             migration_set,
@@ -256,16 +255,39 @@ def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
     )
 
 
-def final(fault: Fault, record: Record) -> Fault:
-    """Return the fault as one that is final for the present contents of this database."""
-    restored = record.receipts[-1].generation if record.receipts else 0
-    return replace(fault, incarnation=record.incarnation, restored=restored)
+def _final_failures(migration_set: MigrationSet) -> dict[str, Fault]:
+    return {name: migration_set.failures[name] for name in migration_set.final}
+
+
+def contents_of(record: Record) -> tuple[str, int]:
+    """Return a database's value for :attr:`MigrationSet.final`."""
+    return record.incarnation, record.receipts[-1].generation if record.receipts else 0
+
+
+def made_final(
+    migration_set: MigrationSet, contents: Mapping[str, tuple[str, int]]
+) -> MigrationSet:
+    """Return the set in which the listed failures of these databases are final."""
+    listed = {name: contents[name] for name in contents if name in migration_set.failures}
+    return replace(migration_set, final=migration_set.final | listed)
+
+
+def without_failures(migration_set: MigrationSet, names: Container[str]) -> MigrationSet:
+    """Return the set without the failures of these databases."""
+    return replace(
+        migration_set,
+        failures={
+            name: fault for name, fault in migration_set.failures.items() if name not in names
+        },
+        final={name: value for name, value in migration_set.final.items() if name not in names},
+    )
 
 
 def noted(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
     """Return the set with these errors of its databases recorded. This pauses nothing."""
     failures = migration_set.failures | dict(errors)
-    return replace(migration_set, failures=dict([*failures.items()][-FAILURES:]))
+    oldest = {*[*failures][:-FAILURES]}
+    return without_failures(replace(migration_set, failures=failures), oldest)
 
 
 def failed(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:

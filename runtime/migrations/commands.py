@@ -284,7 +284,9 @@ class Migrations(Service):
     async def failed(self, given: operations.MigrationFailed) -> Changed:
         """Record a worker's report of a database that it could not migrate for a client."""
         record = directory.chosen(self._state, DatabaseName(given.app, given.name).internal)
-        fault = given.fault if record is None else changes.final(given.fault, record)
+        if record is None:
+            return Changed("its database is gone")
+        contents = changes.contents_of(record)
 
         def noted(now: Sets) -> Sets:
             migration_set = sets.set_of(now, given.name)
@@ -292,16 +294,12 @@ class Migrations(Service):
                 return now
             # Record only a database's first failure. It may fail in ever new ways, and each would
             # be a write that all nodes read.
-            if (earlier := migration_set.failures.get(given.name)) is None:
-                known = len(migration_set.failures) >= changes.FAILURES
-            else:
-                known = (earlier.incarnation, earlier.restored) == (
-                    fault.incarnation,
-                    fault.restored,
-                )
-            if known:
+            is_listed = given.name in migration_set.failures
+            is_full = not is_listed and len(migration_set.failures) >= changes.FAILURES
+            if is_full or migration_set.final.get(given.name) == contents:
                 return now
-            return changes.put(now, changes.failed(migration_set, {given.name: fault}))
+            migration_set = changes.failed(migration_set, {given.name: given.fault})
+            return changes.put(now, changes.made_final(migration_set, {given.name: contents}))
 
         if noted(stored := self._store.of_app.get(given.app, ())) != stored:
             await self._store.change(given.app, noted)
@@ -364,7 +362,7 @@ def _error(of_set: MigrationSet, finding: Finding) -> str:
         return finding.error
     if fault is None:
         return ""
-    retry = ", and `torpor migrate resume` tries again" if fault.incarnation else ""
+    retry = ", and `torpor migrate resume` tries again" if finding.database in of_set.final else ""
     if not fault.number:
         return f"it could not be reached ({fault.problem}){retry}"
     return (

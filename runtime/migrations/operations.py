@@ -8,7 +8,6 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from protocol.wire.versions import Since
 from runtime.requests.operations import (
     COPY_S,
     Changed,
@@ -280,11 +279,6 @@ class Fault(Struct, frozen=True, omit_defaults=True):
     """The schema whose migration has failed; 0 if none has run."""
     code: Annotated[str, Meta(pattern="^(SQLITE_[A-Z_]{1,32})?$")] = ""
     """SQLite's extended result code."""
-    incarnation: Annotated[str, Since(5)] = ""
-    restored: Annotated[int, Since(5)] = 0
-    """These two make the failure *final*: no statement tries the migration again while the database
-    has this incarnation, and this generation from its last restore. So a new or restored database
-    of the same name is migrated as usual."""
 
 
 class MigrationFailed(OneDatabase, frozen=True, kw_only=True):

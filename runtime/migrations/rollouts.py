@@ -144,24 +144,30 @@ class Rollouts(Service):
 
             await self._store.change(app, of_all)
 
+        def make_final(record: Record) -> None:
+            current = self._state.records.get(record.incarnation, record)
+            final[record.creation.name] = changes.contents_of(current)
+
         async def work(records: Iterable[Record]) -> None:
             for record in records:
                 try:
                     error = await self._until_done(partial(do, migration_set, record), wanted)
                 except Rejected as rejected:
-                    fault = Fault(rejected.problem)
+                    unreached[record.creation.name] = Fault(rejected.problem)
                     if migration_set.needs_rollout(record.creation.name):
-                        fault = changes.final(fault, record)
-                    unreached[record.creation.name] = fault
+                        make_final(record)
                     continue
                 if error is not None:
                     errors[record.creation.name] = error
+                    if migration_set.state == "rolling":
+                        make_final(record)
                     if changes.failed(migration_set, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 
         do = self._restore if migration_set.state == "undoing" else self._migrate
         errors: dict[str, Fault] = {}
         unreached: dict[str, Fault] = {}
+        final: dict[str, tuple[str, int]] = {}
         given_up = False
         try:
             await self._store.load()
@@ -171,7 +177,9 @@ class Rollouts(Service):
                     nursery.start_soon(work, records)
             if wanted():
                 await change(
-                    partial(_after, began=migration_set, errors=errors, unreached=unreached)
+                    partial(
+                        _after, began=migration_set, errors=errors, unreached=unreached, final=final
+                    )
                 )
                 log.info(
                     "wave ended",
@@ -260,9 +268,7 @@ class Rollouts(Service):
             await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
         if result.number < last and result.fault is None:
             raise Rejected("its leader's node does not know the migration yet", "unavailable")
-        if result.fault is None:
-            return None
-        return changes.final(result.fault, self._state.records.get(record.incarnation, record))
+        return result.fault
 
     async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """Restore one database to its state before the withdrawn migrations. Its schema is read
@@ -302,15 +308,13 @@ def _after(
     began: MigrationSet,
     errors: dict[str, Fault],
     unreached: dict[str, Fault],
+    final: dict[str, tuple[str, int]],
 ) -> MigrationSet:
     """Return the set after a wave, which has begun with the set ``began``."""
     migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
+    migration_set = changes.made_final(migration_set, final)
     if migration_set.state == "paused":
         return migration_set
     if began.wave in ("awake", "rest"):  # These waves try all databases that have failed before.
-        fixed = began.final_failures.keys() - errors.keys() - unreached.keys()
-        failures = {
-            name: fault for name, fault in migration_set.failures.items() if name not in fixed
-        }
-        migration_set = replace(migration_set, failures=failures)
+        migration_set = changes.without_failures(migration_set, began.final.keys() - final.keys())
     return changes.advanced(migration_set)

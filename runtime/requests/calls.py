@@ -18,7 +18,6 @@ from attrs import evolve
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
-from runtime.machine import clock
 from runtime.requests.problems import ApiError, status_and_title
 from runtime.requests.shares import Shares, Tenant
 
@@ -252,18 +251,18 @@ class Call(msgspec.Struct, frozen=True):
         extended = self.ticket.progress_at + self.timeout_s
         return extended if extended > self.base_deadline else self.base_deadline
 
-    def report_progress(self) -> None:
+    def report_progress(self, now: float) -> None:
         """Start the timeout of an :attr:`extendable` call again, on every node that it has
-        passed. A call that has timed out stays so, because its client may have the error."""
-        if self.extendable and (now := clock.monotonic()) < self.deadline:
+        passed. A call that has timed out stays so, because its client may have the error.
+        ``now`` is the loop time."""
+        if self.extendable and now < self.deadline:
             self.ticket.progress_at = now
             if self.ticket.on_progress is not None:
                 self.ticket.on_progress()
 
-    def with_timeout(self, seconds: float) -> Call:
-        """Return this call with another timeout, which starts now."""
-        deadline = clock.monotonic() + seconds
-        return msgspec.structs.replace(self, timeout_s=seconds, base_deadline=deadline)
+    def with_timeout(self, seconds: float, now: float) -> Call:
+        """Return this call with another timeout, which starts at the loop time ``now``."""
+        return msgspec.structs.replace(self, timeout_s=seconds, base_deadline=now + seconds)
 
     def audit(self, operation: str, **arguments: str | float | None) -> None:
         """Note a change that this call is about to make. When the call ends, the gateway that has

@@ -42,18 +42,15 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     slow: Annotated[dict[str, int], Since(5)] = {}
     """The databases whose migration takes too long for a client to wait, by name. Each has the
     bytes of its change set, as the rehearsal has predicted them."""
-
-    @property
-    def final_failures(self) -> dict[str, Fault]:
-        """The failures after which only a rollout tries again, and no client's statement."""
-        return {name: fault for name, fault in self.failures.items() if fault.incarnation}
+    final: Annotated[dict[str, tuple[str, int]], Since(5)] = {}
+    """Those of the ``failures`` after which only a rollout tries again, and no client's statement.
+    Each has its database's incarnation, and the generation of its last restore. So a new or
+    restored database of the same name is migrated as usual."""
 
     def needs_rollout(self, name: str) -> bool:
         """Return whether a rollout has to migrate this database even if it hibernates, because it
         is slow or has failed."""
-        fault = self.failures.get(name)
-        has_failed = fault is not None and bool(fault.incarnation)
-        return has_failed or name in self.slow or ALL_OTHERS in self.slow
+        return name in self.final or name in self.slow or ALL_OTHERS in self.slow
 
     @property
     def allowed(self) -> int:

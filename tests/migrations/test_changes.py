@@ -15,7 +15,8 @@ from runtime.sql.plans import Migration
 from runtime.sql.sets import MigrationSet
 
 ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
-FINAL = Fault("query-timeout", 3, incarnation="s1-1-aa")
+FINAL = {"t-1": ("s1-1-aa", 0)}
+FAULT = {"t-1": Fault("query-timeout", 3)}
 
 
 def after(story: str) -> MigrationSet:
@@ -33,7 +34,7 @@ def after(story: str) -> MigrationSet:
             of_set = {
                 "wave": changes.advanced,
                 "fails": lambda now: changes.failed(now, {"t-1": Fault("sql-error", 2)}),
-                "final": lambda now: changes.failed(now, {"t-1": FINAL}),
+                "final": lambda now: changes.made_final(changes.failed(now, FAULT), FINAL),
                 "pause": changes.paused,
                 "resume": lambda now: changes.resumed(now, force=False),
                 "undo": lambda now: changes.withdrawn(now, force=False),
@@ -91,7 +92,7 @@ def test_P73_push_may_only_append_migrations(story: str, error: str) -> None:
 def test_final_failure_stays_listed_until_a_wave_has_tried_its_database(story: str) -> None:
     """Without the entry, the database's next statement would wait for the whole migration."""
     of_set = after(f"1 waves {story}")
-    assert (of_set.state, of_set.failures) == ("rolling", {"t-1": FINAL})
+    assert (of_set.state, of_set.failures, of_set.final) == ("rolling", FAULT, FINAL)
     assert (of_set.needs_rollout("t-1"), of_set.needs_rollout("t-2")) == (True, False)
 
 

@@ -68,7 +68,7 @@ class Imports:
         try:
             async with _upload_directory(Path(self.sql.config.uploads)) as place:
                 await self._receive(upload, place / uploads.UPLOADED)
-                call = call.with_timeout(call.timeout_s)
+                call = call.with_timeout(call.timeout_s, asyncio.get_running_loop().time())
                 foreign_keys = await self._target(call, given)
                 findings = await self._build(call, place, foreign_keys=foreign_keys)
                 staged = await self._operate(call, operations.STAGE_IMPORT, name, upload=place.name)
@@ -77,7 +77,7 @@ class Imports:
                 "storage-low",
                 f"the file cannot be stored: {error.strerror}; import through another node",
             ) from None
-        call = call.with_timeout(call.timeout_s)
+        call = call.with_timeout(call.timeout_s, asyncio.get_running_loop().time())
         outcome = await self._finish(call, given, orjson.loads(staged), foreign_keys)
         return orjson.dumps(orjson.loads(outcome) | msgspec.structs.asdict(findings))
 

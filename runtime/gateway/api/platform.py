@@ -7,6 +7,7 @@ option that we cannot honour, such as encryption, is rejected and never ignored.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Literal, cast
@@ -157,8 +158,9 @@ class Platform:
 
     def _call(self, request: _Request, path: str, body: bytes) -> Call:
         endpoint = self._endpoints[path]
+        now = asyncio.get_running_loop().time()
         return msgspec.structs.replace(
-            request.call.with_timeout(endpoint.bounds.timeout_s),
+            request.call.with_timeout(endpoint.bounds.timeout_s, now),
             endpoint=path,
             body=body,
             writes=endpoint.writes,

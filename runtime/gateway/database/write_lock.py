@@ -691,7 +691,7 @@ def _deadline_of(calls: Sequence[Call]) -> float:
 
 def _report_progress(calls: Sequence[Call]) -> None:
     for call in calls:
-        call.report_progress()
+        call.report_progress(clock.monotonic())
 
 
 def _locked() -> ApiError:

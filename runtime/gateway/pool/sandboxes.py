@@ -158,7 +158,7 @@ class Sandbox:
                     async with asyncio.timeout_at(deadline):
                         await stages.add(reply.stage)
                     for call in calls if len(job.requests) == 1 else ():
-                        call.report_progress()
+                        call.report_progress(clock.monotonic())
                         deadline = max(deadline, call.deadline)
                 else:
                     raise Ended

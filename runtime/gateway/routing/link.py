@@ -332,7 +332,7 @@ class Link(_Frames):
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         if (pending := self._pending.get(number)) is not None:
             if kind == Kind.PROGRESS:
-                pending.call.report_progress()
+                pending.call.report_progress(self._loop.time())
                 return
             if kind != Kind.CHUNK:
                 del self._pending[number]

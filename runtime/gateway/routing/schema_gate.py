@@ -139,7 +139,7 @@ class SchemaGate:
             return replace(call, schema=number, schema_digest=found.plan.digest(number))
 
         has_failed = (call.app, name) in self._known.failed or (
-            name in found.failures and await self._has_failed_finally(call, name, found)
+            name in found.final and await self._has_failed_finally(call, name, found)
         )
         if not found.target or has_failed:
             return await attempt(needing(0), request)
@@ -154,8 +154,7 @@ class SchemaGate:
     async def _has_failed_finally(self, call: Call, name: str, of_set: MigrationSet) -> bool:
         """Return whether the failure that the set lists under this name forbids another attempt.
         This does not wake the database. Raises :class:`ApiError`."""
-        fault = of_set.failures[name]
-        if not fault.incarnation or fault.number > of_set.target:
+        if of_set.failures[name].number > of_set.target:
             return False
         try:
             database = await self._queues.describe(call.app, name, call.deadline)
@@ -163,7 +162,7 @@ class SchemaGate:
             if problem.type != "no-such-database":
                 raise
             return False
-        return (database.incarnation, database.restored) == (fault.incarnation, fault.restored)
+        return (database.incarnation, database.restored) == of_set.final[name]
 
     async def _shared(self, call: Call, name: str, number: int) -> Migrated:
         """Wait for the database's migration, and start it if necessary. All calls share one task,
@@ -191,7 +190,7 @@ class SchemaGate:
             failure = msgspec.json.encode(
                 MigrationFailed(app=call.app, name=name, fault=result.fault)
             )
-            report = replace(own, caller=_NODE).with_timeout(LOADING_S)
+            report = replace(own, caller=_NODE).with_timeout(LOADING_S, loop.time())
             with suppress(ApiError):  # the next try reports it again
                 await self._queues.operate(FAILED, report, failure)
             self._known.failed.add((call.app, name))
@@ -215,13 +214,14 @@ class SchemaGate:
         # Run one migration at a time. A repeated migration would change nothing, but an undo would
         # mistake it for the original one.
         async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
-            call.report_progress()  # The wait for a wake, or for another attempt, does not count.
+            # The wait for a wake, or for another attempt, does not count.
+            call.report_progress(asyncio.get_running_loop().time())
             return await self._apply(call, local, permit, wanted)
 
     async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
         """Apply the missing migrations in order. The set is looked up again before each one, so
         that a pause or an undo stops the remaining ones."""
-        call = call.with_timeout(call.timeout_s - _MARGIN_S)
+        call = call.with_timeout(call.timeout_s - _MARGIN_S, asyncio.get_running_loop().time())
         has = 0
         while (found := self._known.of(call.app, wanted.database)) is not None:
             plan, last = found.plan, min(wanted.number, found.allowed)

@@ -80,15 +80,15 @@ def test_each_call_gets_its_own_result_while_an_earlier_one_waits() -> None:
 @pytest.mark.parametrize("extendable", [True, False])
 def test_R37_progress_at_the_receiver_moves_only_an_extendable_deadline(extendable: bool) -> None:
     async def progress(received: Call, work: Work) -> Outcome:
-        received.report_progress()
+        received.report_progress(time.monotonic())
         return await echo(received, work)
 
     async def story() -> None:
         link, incoming = await connected(progress)
-        sent = replace(call(), extendable=extendable)
+        sent = replace(call(seconds=60), timeout_s=120, extendable=extendable)
         await link.submit(sent, request("text"))
-        assert (sent.deadline > sent.base_deadline) == extendable
         await closed(link, incoming)
+        assert (sent.deadline > sent.base_deadline) == extendable
 
     play(story())
 

@@ -139,7 +139,7 @@ class Pulls:
         call.check()
         if clock.monotonic() >= call.deadline:
             raise ApiError("query-timeout", call.too_late)
-        call = call.with_timeout(self.runs.config.query_timeout_s)
+        call = call.with_timeout(self.runs.config.query_timeout_s, clock.monotonic())
         request = Request([Statement(_TEXT, lexer.PAGES, [progress], 0)], database=name)
         outcome = await self.runs.read_passively(call, request)
         if outcome.error is not None:

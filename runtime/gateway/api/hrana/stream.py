@@ -226,7 +226,7 @@ class Stream:
             # Use the read scope, so that a lost session is not fenced. Fencing it would need a
             # write.
             caller = replace(self._call.caller.unchecked(), scope="read", charge=None)
-            call = replace(self._call, caller=caller).with_timeout(_CLOSE_S)
+            call = replace(self._call, caller=caller).with_timeout(_CLOSE_S, clock.monotonic())
             step = SessionStep(saved.session, saved.number + 1, close=True)
             request = Request([], _FORM, saved.state, database=self._database, step=step)
             with contextlib.suppress(ApiError):
@@ -488,7 +488,7 @@ class Stream:
             request.step = SessionStep(saved.session or "", saved.number, nonce)
         timeout_s = self._config.query_timeout_s
         if len(statements) == 1 and clock.monotonic() + timeout_s < call.deadline:
-            call = call.with_timeout(timeout_s)
+            call = call.with_timeout(timeout_s, clock.monotonic())
         if self.result_bytes > self._config.result_bytes:
             return ApiError(
                 "too-large", "the results of this message are too large", limit="result"
