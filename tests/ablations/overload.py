@@ -31,6 +31,10 @@ def requested(_turn: Turn, replica: Replica) -> bool:
     return replica.process.requested
 
 
+def no_grace_period(*_: object) -> int:
+    return 0
+
+
 def any_request(turn: Turn, replica: Replica) -> bool:
     return turn.now < replica.sleep.requested_until
 
@@ -144,7 +148,7 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "wake-cost",
         "a database hibernates after one timeout, whatever its wake costs",
-        replaced(admission, "grace_period", lambda *_: 0),
+        replaced(admission, "grace_period", no_grace_period),
         "huge_database_stays_awake",
     ),
 )
