@@ -21,6 +21,8 @@ import trio
 from msgspec.structs import replace
 
 from protocol import limits
+from protocol.cluster import directory
+from protocol.ids import DatabaseName
 from protocol.inputs import PutToSleep
 from protocol.report import views
 from protocol.report.advice import Finding
@@ -44,8 +46,8 @@ from runtime.workers.workers import GatewayHost
 AT_A_TIME: Final = 4
 """How many databases of one set are migrated at a time. Clients' wakes compete with these."""
 UNAVAILABLE_S: Final = 120.0
-"""A database that cannot be reached for this long is listed and left behind. That pauses nothing.
-Its next statement migrates it, unless it is slow."""
+"""A database that cannot be reached for this long is listed and left behind, and its next statement
+migrates it. No client can wait that long for a slow database, so that one counts as failed."""
 _POLL_S: Final = 0.25
 _RETRY_S: Final = 1.0
 _FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
@@ -102,15 +104,27 @@ class Rollouts(Service):
                         nursery.start_soon(self._step, app, migration_set)
 
     def problems(self) -> list[Finding]:
-        return [
-            Finding(
-                "warning",
-                "migration",
-                f"the migration of {app}/{migration_set.match} is paused: "
-                "see torpor migrate status",
-            )
-            for app, migration_set in self._ours("paused")
-        ]
+        findings: list[Finding] = []
+        for app, migration_set in self._ours("paused", "done"):
+            if migration_set.state == "paused":
+                problem = "is paused"
+            elif failed := self._still_failed(app, migration_set):
+                problem = f"has failed on {failed} of its databases"
+            else:
+                continue
+            subject = f"the migration of {app}/{migration_set.match}"
+            text = f"{subject} {problem}: see torpor migrate status"
+            findings.append(Finding("warning", "migration", text))
+        return findings
+
+    def _still_failed(self, app: str, migration_set: MigrationSet) -> int:
+        """Count the databases that keep an old schema until somebody resumes the rollout."""
+        count = 0
+        for name, contents in migration_set.final.items():
+            record = directory.chosen(self._state, DatabaseName(app, name).internal)
+            if record is not None and changes.contents_of(record) == contents:
+                count += 1
+        return count
 
     def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
         every = self._store.of_app.items()
@@ -144,23 +158,21 @@ class Rollouts(Service):
 
             await self._store.change(app, of_all)
 
-        def make_final(record: Record) -> None:
-            current = self._state.records.get(record.incarnation, record)
-            final[record.creation.name] = changes.contents_of(current)
-
         async def work(records: Iterable[Record]) -> None:
             for record in records:
+                name = record.creation.name
                 try:
                     error = await self._until_done(partial(do, migration_set, record), wanted)
                 except Rejected as rejected:
-                    unreached[record.creation.name] = Fault(rejected.problem)
-                    if migration_set.needs_rollout(record.creation.name):
-                        make_final(record)
-                    continue
+                    error = Fault(rejected.problem)
+                    if not migration_set.needs_rollout(name):
+                        unreached[name] = error
+                        continue
                 if error is not None:
-                    errors[record.creation.name] = error
+                    errors[name] = error
                     if migration_set.state == "rolling":
-                        make_final(record)
+                        current = self._state.records.get(record.incarnation, record)
+                        final[name] = changes.contents_of(current)
                     if changes.failed(migration_set, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 

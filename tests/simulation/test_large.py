@@ -1,4 +1,5 @@
-"""A large database serves when its fork, restore or undrop succeeds.
+"""A large database serves when its fork, restore or undrop succeeds, and a rollout does not leave
+it behind.
 
 Unless a test says otherwise, every database counts as large here. ``tests/history/test_large.py``
 has imports, and a database that really is large.
@@ -20,6 +21,8 @@ from runtime.history.handlers.serving import Serving
 from runtime.history.prebuilds import Prebuilds
 from runtime.history.service import Histories
 from runtime.machine.reserve import DiskReserve
+from runtime.migrations import tasks
+from runtime.migrations.rollouts import Rollouts
 from runtime.network.rpc import PeerRejected
 from tests.simulation.cluster import MACHINE, Machine
 from tests.simulation.life import Life, Options
@@ -175,6 +178,32 @@ def test_old_generation_serves_while_a_restore_prebuilds_for_longer_than_a_query
     run(scene)
 
 
+@pytest.mark.parametrize("is_repetition", [False, True])
+def test_restore_that_is_overtaken_during_its_prebuild_changes_nothing(
+    run: Run, monkeypatch: pytest.MonkeyPatch, is_repetition: bool
+) -> None:
+    """Its user has interrupted it, and ordered another restore, or the same one again."""
+
+    async def overtaken(life: Life) -> None:
+        fields = {"database": "t0", "at": "before"}
+        response = await life._request(0, "POST database/restore", "first", **fields)
+        assert response.problem == ("" if is_repetition else "rejected")
+
+    async def scene(life: Life) -> None:
+        await life._insist(0, "POST database/bookmark", database="t0", name="later")
+        await execute(life, "UPDATE cell SET value = 2")
+        key, at = ("first", "before") if is_repetition else ("second", "later")
+        async with trio.open_nursery() as nursery:
+            with monkeypatch.context() as delayed:
+                delay_prebuilds(delayed, node1=40, node2=40, node3=40)
+                nursery.start_soon(overtaken, life)
+                await trio.sleep(5)
+            await life._insist(1, "POST database/restore", key, database="t0", at=at)
+        assert await value(life, "t0") == (0 if is_repetition else 1)
+
+    run(scene)
+
+
 def test_restore_does_not_wait_for_a_slow_minority_which_takes_its_file_later(
     run: Run, bootstrapped: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -241,6 +270,58 @@ def test_operation_says_what_it_has_done_if_its_database_does_not_wake(
         assert "No such file or directory" in response.body["detail"]
         assert await value(life, name) == (0 if operation == "restore" else 1)
 
+    run(scene)
+
+
+def test_rollout_pauses_if_a_slow_database_cannot_be_reached(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No statement would migrate that database, so its schema must not be released unnoticed."""
+    start = Rqlited.__init__
+
+    def start_others(self: Rqlited, machine: Machine, process: Any, group: Any) -> None:
+        record = machine.parts.node.state.records[process.spec.incarnation]
+        if record.creation.name == "t0":
+            raise FileNotFoundError(2, "No such file or directory")
+        start(self, machine, process, group)
+
+    async def state_after_rollout(life: Life) -> str:
+        while True:
+            await life._pass(10)
+            (status,) = (await life._insist(0, "GET admin/migration/list")).body["items"]
+            if status["state"] != "rolling":
+                return status["state"]
+
+    def warnings(life: Life) -> list[str]:
+        services = [it for machine in life.cluster.machines for it in machine.parts.node.services]
+        return [
+            finding.summary
+            for it in services
+            if isinstance(it, Rollouts)
+            for finding in it.problems()
+        ]
+
+    async def scene(life: Life) -> None:
+        await life._insist(0, "POST admin/database/sleep", name="t0")
+        await trio.sleep(2)
+        assert not serves(life, "t0")
+        files = {"1_add.sql": "CREATE TABLE added (value)"}
+        with monkeypatch.context() as broken:
+            broken.setattr(Rqlited, "__init__", start_others)
+            fields = {"match": "t*", "files": files, "baseline": "none"}
+            await life._insist(0, "POST admin/migration/push", **fields)
+            assert await state_after_rollout(life) == "paused"
+            await life._insist(0, "POST admin/migration/resume", match="t*", force=True)
+            assert await state_after_rollout(life) == "done"
+        (warning,) = warnings(life)
+        assert "has failed on 1 of its databases" in warning
+
+        await life._insist(0, "POST admin/migration/resume", match="t*")
+        assert await state_after_rollout(life) == "done"
+        assert warnings(life) == []
+        await execute(life, "INSERT INTO added VALUES (1)")
+
+    monkeypatch.setattr(tasks, "SLOW_S", 0.0)
     run(scene)
 
 

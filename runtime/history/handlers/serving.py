@@ -43,22 +43,41 @@ class Serving(Service):
         )
 
     async def before_restore(
-        self, incarnation: str, origin: Origin, sources: tuple[str, ...] = (), size: int = 0
+        self,
+        incarnation: str,
+        origin: Origin,
+        sources: tuple[str, ...] = (),
+        size: int = 0,
+        key: str = "",
     ) -> int:
-        """Have the members prebuild the origin of a restore, while the database still serves. This
-        raises nothing, because a restore must also work on a disk that has no room for a prebuild.
+        """Have the members prebuild the origin of a restore, while the database still serves. A
+        prebuild that fails is no error, because a restore must also work on a disk without room.
 
         Args:
             sources: Nodes that have the origin's history, besides the members.
             size: The origin's bytes, if the caller knows them.
+            key: The restore's idempotency key. A repetition with it is not another restore.
 
         Returns:
             The largest estimate of those bytes, for :meth:`until_served`.
+
+        Raises:
+            Rejected: Another restore has taken effect meanwhile. A user may have interrupted this
+                one minutes ago, and ordered the other instead, so this one must not undo it.
         """
-        if (record := self._node.state.records.get(incarnation)) is None:
+        records = self._node.state.records
+        if (record := records.get(incarnation)) is None:
             return size
         successor = Generation(record.generation.number + 1, origin)
-        return await self._prebuild(record, successor, sources, size)
+        size = await self._prebuild(record, successor, sources, size)
+        current = records.get(incarnation, record)
+        is_overtaken = current.generation.number != record.generation.number
+        if size >= prebuilds.LARGE and is_overtaken and current.receipt(key) is None:
+            raise Rejected(
+                "another restore or import of this database has taken effect meanwhile, so this "
+                "one has changed nothing. Repeat it if you still want it"
+            )
+        return size
 
     async def until_served(self, incarnation: str, done: str, size: int = 0) -> None:
         """Return when a database that was just created or restored serves, or has been dropped.
