@@ -344,3 +344,24 @@ def test_erasure_deletes_prebuilt_files(run: Run) -> None:
         assert (erased.body["done"], prebuilt_files(life)) == (True, [])
 
     run(scene)
+
+
+def test_erasure_waits_for_nodes_that_need_long_to_delete(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    erase = Prebuilds.erase
+
+    async def slow(*arguments: Any) -> str:
+        if MACHINE.get() != "node1" and not is_deleted.is_set():
+            await trio.sleep(30)
+            is_deleted.set()
+        return await erase(*arguments)
+
+    async def scene(life: Life) -> None:
+        erased = await life._insist(0, "POST admin/database/erase", name="t0", drop=True)
+        assert erased.body["done"], erased.body
+        assert is_deleted.is_set()
+
+    is_deleted = trio.Event()
+    monkeypatch.setattr(Prebuilds, "erase", slow)
+    run(scene)

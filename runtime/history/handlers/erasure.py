@@ -21,7 +21,7 @@ from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
 from runtime.machine import clock, randomness, state_files, threads, timeouts, uploads
 from runtime.machine.directories import Directories
-from runtime.network.peer_query import PeerQuery
+from runtime.network.peer_query import WITHIN, PeerQuery
 from runtime.requests.operations import OneDatabase, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Erased, Request, Service, handles
@@ -29,7 +29,9 @@ from runtime.services.service import Erased, Request, Service, handles
 FILE: Final = "erasures.json"
 _REPEAT_S: Final = 2.0
 _WAIT_S: Final = 10.0
-"""How long a request waits for live nodes. The erasure goes on afterwards."""
+"""How long a request waits for live nodes that report an obstacle. The erasure then goes on."""
+_DELETING_S: Final = 300.0
+"""How long it waits for live nodes that are slow to respond, because they delete gigabytes."""
 _POLL_S: Final = 0.1
 
 
@@ -82,11 +84,7 @@ class Erasures(Service):
                 f"the database is not erased yet, so run the command again: {because}",
                 "storage-failed",
             )
-        until = trio.current_time() + _WAIT_S
-        while (waiting := await self._push(order)).keys() & self._node.live():
-            if trio.current_time() > until:
-                break
-            await trio.sleep(_POLL_S)
+        waiting = await self._until_erased(order)
         children = [(note.incarnation, note.origins, note.name) for note in notes] + [
             (record.incarnation, origins_of(record), record.creation.name)
             for record in self._state.records.values()
@@ -98,6 +96,21 @@ class Erasures(Service):
         elif not erased:
             detail = "no node has a dropped database of this name"
         return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
+
+    async def _until_erased(self, order: Order) -> dict[str, str]:
+        """Repeat the order until the live nodes have confirmed it, or the time is up. Returns the
+        nodes that are not done, each with the reason."""
+        deadline = trio.current_time() + _WAIT_S
+        latest_deadline = trio.current_time() + _DELETING_S
+        while True:
+            sent_at = trio.current_time()
+            waiting = await self._push(order)
+            now = trio.current_time()
+            if now >= sent_at + WITHIN:
+                deadline = min(now + _WAIT_S, latest_deadline)
+            if now > deadline or not waiting.keys() & self._node.live():
+                return waiting
+            await trio.sleep(_POLL_S)
 
     async def _drop(self, given: operations.Erase, request: Request) -> list[str]:
         """Drop the database that has the name now, and return a list with its incarnation. The list

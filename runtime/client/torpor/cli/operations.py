@@ -62,7 +62,7 @@ OPERATIONS: Final = {
     "progress": Operation("GET", "database/progress", 30.0),
     "dropped": Operation("GET", "database/dropped", 30.0, many=True),
     "undrop": Operation("POST", "database/undrop", 3600.0),
-    "erase": Operation("POST", "database/erase", 60.0),
+    "erase": Operation("POST", "database/erase", 3600.0),
     "recover": Operation("POST", "database/recover", 3600.0, many=True),
     "backup waive": Operation("POST", "backup/waive", 30.0),
     "import stage": Operation("GET", "", 3600.0, only_on_node=True),
