@@ -21,7 +21,7 @@ import math
 import os
 import socket
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import structlog
@@ -48,6 +48,12 @@ _AUDITED_S: Final = 2.0
 log = structlog.stdlib.get_logger("control")
 
 
+class _Pending(NamedTuple):
+    operation: Operation[Any]
+    request: Request
+    scope: trio.CancelScope
+
+
 class Control:
     """The server of the operations. ``respond`` sends a frame to the worker with a number."""
 
@@ -58,8 +64,8 @@ class Control:
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
         """The requests of gateway workers. The channel needs no bound of its own, because each
         worker limits its requests to the node."""
-        self._scopes: dict[int, trio.CancelScope] = {}
-        """The cancel scope of each of those requests, until it is answered."""
+        self._pending: dict[int, _Pending] = {}
+        """Those requests by their numbers, until they are answered."""
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises OSError when the socket cannot be made."""
@@ -115,14 +121,19 @@ class Control:
             rejected = self._rejection(error)
             return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
 
-    def from_gateway(self, frame: frames.Operate | frames.EndPoll | frames.Audited) -> None:
-        """Take a worker's request, the end of its long poll, or its entry for the audit log."""
+    def from_gateway(self, frame: frames.Operate | frames.Abandoned | frames.Audited) -> None:
+        """Take a worker's request, its notice that a client has left, or its audit entry."""
         if isinstance(frame, frames.Operate):
-            self._scopes[frame.request] = trio.CancelScope()
+            caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
+            request = Request(caller, frame.request_id, frame.sent_at, frame.address)
+            operation = OPERATIONS[frame.operation]
+            self._pending[frame.request] = _Pending(operation, request, trio.CancelScope())
             self._frames[0].send_nowait(frame)
-        elif isinstance(frame, frames.EndPoll):
-            if scope := self._scopes.get(frame.request):
-                scope.cancel()
+        elif isinstance(frame, frames.Abandoned):
+            if pending := self._pending.get(frame.request):
+                pending.request.is_abandoned = True
+                if pending.operation.waits:  # Unlike a change, a long poll can end at any point.
+                    pending.scope.cancel()
         else:
             caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
             self._audit.record(
@@ -137,14 +148,13 @@ class Control:
             )
 
     async def _respond(self, frame: frames.Operate) -> None:
-        operation, caller = OPERATIONS[frame.operation], Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
+        operation, request, scope = self._pending[frame.request]
         # No response is needed after the timeout, because the worker has its own deadline.
-        with self._scopes[frame.request], trio.move_on_after(operation.timeout_s):
+        with scope, trio.move_on_after(operation.timeout_s):
             try:
                 given = msgspec.json.decode(frame.arguments)
-                request = Request(caller, frame.request_id, frame.sent_at, frame.address)
                 answer = await self._perform(operation, given, request)
-                responses = _in_frames(frame, _body(operation, caller, answer))
+                responses = _in_frames(frame, _body(operation, request.caller, answer))
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
                 responses = [
@@ -152,7 +162,7 @@ class Control:
                 ]
             for response in responses:
                 self._send(frame.worker, response)
-        del self._scopes[frame.request]
+        del self._pending[frame.request]
 
     def _rejection(self, error: Exception) -> Rejected:
         """Turn any error into a rejection for the caller. An unexpected error is logged for the

@@ -355,9 +355,8 @@ class Operate:
 
 
 @frozen
-class EndPoll:
-    """No client waits for this :class:`Operate` any more, which is a long poll. It is only for the
-    host."""
+class Abandoned:
+    """No client waits for this :class:`Operate` any more. It is only for the host."""
 
     worker: int
     request: Request
@@ -519,7 +518,7 @@ WorkerInput = (
 
 FromWorker = WorkerInput | ListNames | ReplicaDamaged | RqlitedInUse
 
-ToHost = Alive | Echo | Unpinned | Served | Operate | EndPoll | Audited | Submitted
+ToHost = Alive | Echo | Unpinned | Served | Operate | Abandoned | Audited | Submitted
 
 Frame = ToWorker | FromWorker | ToHost
 

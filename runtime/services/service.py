@@ -81,6 +81,9 @@ class Request:
     audited: dict[str, Any] = attrs.field(factory=dict[str, Any])
     """The arguments of the request's entry in the audit log. A handler may add to them."""
     resolved: Record | None = None
+    is_abandoned: bool = False
+    """The HTTP client has left. A handler that prepares a change for long checks this before it
+    makes the change."""
 
     @property
     def record(self) -> Record:

@@ -29,11 +29,11 @@ from protocol.workers import SealedAck, WorkerJoined, WorkerLeft
 from runtime.channel.frames import (
     PROBE,
     SNAPSHOT_WAIT_S,
+    Abandoned,
     Alive,
     Audited,
     Drain,
     Echo,
-    EndPoll,
     FromWorker,
     Hold,
     Lease,
@@ -171,7 +171,7 @@ class GatewayHost:
     """Is called with what each worker has counted."""
     lease: Callable[[], Lease] = Lease
     """Returns the frame that renews a worker's lease."""
-    managed: Callable[[Operate | EndPoll | Audited], None] = lambda _: None
+    managed: Callable[[Operate | Abandoned | Audited], None] = lambda _: None
     """Is called with each management request, and each change for the audit log."""
     bind: Callable[[str, str], Awaitable[socket.socket]] = bound
     """Opens the socket for clients."""
@@ -517,7 +517,7 @@ class GatewayHost:
         if isinstance(frame, Unpinned):
             self.snapshots.on_frame(frame)
             return
-        if isinstance(frame, Operate | EndPoll | Audited):
+        if isinstance(frame, Operate | Abandoned | Audited):
             self.managed(frame)
             return
         if isinstance(frame, Submitted):

@@ -459,8 +459,10 @@ class Machine:
         headers += f"Idempotency-Key: {key}\r\n" if key else ""
         headers += f"Content-Length: {len(body)}\r\n"
         connection.write(f"{method} /v1/{path}{query} HTTP/1.1\r\n{headers}\r\n{body}".encode())
-        received = await connection.receive_some()
-        connection.close()
+        try:
+            received = await connection.receive_some()
+        finally:
+            connection.close()
         if not received:
             return Response({"may_have_committed": True}, "disconnected")
         head, _, content = received.partition(b"\r\n\r\n")

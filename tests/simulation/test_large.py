@@ -24,6 +24,8 @@ from runtime.machine.reserve import DiskReserve
 from runtime.migrations import tasks
 from runtime.migrations.rollouts import Rollouts
 from runtime.network.rpc import PeerRejected
+from runtime.requests.operations import OPERATOR
+from runtime.services.service import Request
 from tests.simulation.cluster import MACHINE, Machine
 from tests.simulation.life import Life, Options
 from tests.simulation.rqlited import Rqlited
@@ -130,7 +132,8 @@ async def prebuild_unused(life: Life, at: str) -> None:
     origin = Origin(resolved["id"], Position.parse(resolved["position"]))
     machine = life.cluster.machines[0]
     serving = next(it for it in machine.parts.node.services if isinstance(it, Serving))
-    machine.call(machine.tasks.start_soon, serving.before_restore, resolved["id"], origin)
+    request = Request(OPERATOR)
+    machine.call(machine.tasks.start_soon, serving.before_restore, request, resolved["id"], origin)
     await trio.sleep(2)
     assert len(prebuilt_files(life)) == 3
 
@@ -178,11 +181,25 @@ def test_old_generation_serves_while_a_restore_prebuilds_for_longer_than_a_query
     run(scene)
 
 
+def test_restore_changes_nothing_if_its_client_leaves_during_the_prebuild(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scene(life: Life) -> None:
+        with trio.move_on_after(5):
+            await operate(life, "restore")
+        await trio.sleep(30)
+        assert len(prebuilt_files(life)) == 3
+        assert await value(life, "t0") == 1
+
+    delay_prebuilds(monkeypatch, node1=20, node2=20, node3=20)
+    run(scene)
+
+
 @pytest.mark.parametrize("is_repetition", [False, True])
 def test_restore_that_is_overtaken_during_its_prebuild_changes_nothing(
     run: Run, monkeypatch: pytest.MonkeyPatch, is_repetition: bool
 ) -> None:
-    """Its user has interrupted it, and ordered another restore, or the same one again."""
+    """Its user has ordered another restore meanwhile, or the same one again."""
 
     async def overtaken(life: Life) -> None:
         fields = {"database": "t0", "at": "before"}

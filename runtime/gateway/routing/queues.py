@@ -17,8 +17,8 @@ from attrs import define, evolve, field
 
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
 from runtime.channel.frames import (
+    Abandoned,
     Answer,
-    EndPoll,
     ListNames,
     Names,
     Operate,
@@ -41,6 +41,7 @@ _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25
 """The longest backoff. After an rqlited has died, the node may report its gate as open until it
 notices the exit."""
+_CANCELLED_POLL_S: Final = 0.1
 
 
 _ToNode = DatabaseRequest | ListNames | DescribeDatabase | RevokeTokens | Operate
@@ -79,7 +80,7 @@ class Queues:
         config: WorkerConfig,
         gates: Gates,
         routes: Routes,
-        send: Callable[[_ToNode | EndPoll], None],
+        send: Callable[[_ToNode | Abandoned], None],
     ) -> None:
         self._config = config
         self._gates = gates
@@ -241,6 +242,14 @@ class Queues:
         call.caller.check()
         what = (operation.name, arguments, call.caller.who, call.request_id)
         order = Operate(self._config.worker, self._next(), *what, clock.monotonic(), call.address)
+        abandoned = Abandoned(self._config.worker, order.request)
+
+        async def notify_when_cancelled() -> None:
+            while not call.ticket.cancelled:  # noqa: ASYNC110 (a ticket has no event)
+                await asyncio.sleep(_CANCELLED_POLL_S)
+            self._send(abandoned)
+
+        watch = asyncio.create_task(notify_when_cancelled()) if operation.changes else None
         try:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:
@@ -248,8 +257,11 @@ class Queues:
             raise evolve(problem, may_have_committed=unknown) from None
         except asyncio.CancelledError:
             if operation.waits:
-                self._send(EndPoll(self._config.worker, order.request))
+                self._send(abandoned)
             raise
+        finally:
+            if watch is not None:
+                watch.cancel()
 
     async def others(
         self, app: str, name: str, deadline: float, *, passive: bool = False

@@ -40,7 +40,7 @@ from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OfApp, Rejected
 from runtime.rqlited import wal
 from runtime.services.local_node import LocalNode
-from runtime.services.service import Service, handles
+from runtime.services.service import Request, Service, handles
 
 NOTE: Final = "dropped.json"
 """The name of the note's file in the directory of a history."""
@@ -307,7 +307,7 @@ class Dropped(Service):
         ]
 
     @handles(operations.UNDROP)
-    async def undrop(self, given: operations.Undrop) -> dict[str, str]:
+    async def undrop(self, given: operations.Undrop, request: Request) -> dict[str, str]:
         """Bring a dropped database back from the newest log among its members. Raises
         :class:`Rejected`, for example if most of them are missing and ``force`` is not set."""
         name = given.into or given.name
@@ -326,7 +326,11 @@ class Dropped(Service):
         origin = Origin(note.incarnation, end.position, end.term)
         replicas = note.replicas if note.replicas <= len(self._node.live()) else 0
         incarnation, undo = await self._origins.put(
-            given.app, name, Contents(origin, sources, size, replicas), replace=given.replace
+            request,
+            given.app,
+            name,
+            Contents(origin, sources, size, replicas),
+            replace=given.replace,
         )
         detail = f"it is back, as it was at its drop on {_when(note)}"
         if not undo and (note.sleep_after != -1 or note.max_size):

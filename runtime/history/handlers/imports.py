@@ -43,10 +43,11 @@ class Imports(Service):
         return {"history": origin.history, "position": position, "source": source, "size": size}
 
     @handles(operations.IMPORT)
-    async def apply(self, given: operations.Import) -> dict[str, Any]:
+    async def apply(self, given: operations.Import, request: Request) -> dict[str, Any]:
         origin = Origin(given.history, Position.parse(given.position))
         contents = Contents(origin, (given.source,), given.size)
         incarnation, undo = await self.origins.put(
+            request,
             given.app,
             given.name,
             contents,

@@ -20,7 +20,7 @@ from runtime.history.handlers.reconfiguration import restore
 from runtime.history.handlers.serving import Serving
 from runtime.requests.operations import OneDatabase, Rejected
 from runtime.services.local_node import LocalNode
-from runtime.services.service import Service, handles
+from runtime.services.service import Request, Service, handles
 
 _BUSY_S: Final = 5.0
 """How long a creation waits for another one of the same name, which may still fail."""
@@ -50,6 +50,7 @@ class Origins(Service):
 
     async def put(
         self,
+        request: Request,
         app: str,
         name: str,
         contents: Contents,
@@ -85,7 +86,7 @@ class Origins(Service):
             raise Rejected(detail, "quota-reached")
         origin, sources = contents.origin, contents.sources
         if there:
-            await self.serving.before_restore(there, origin, sources, contents.size)
+            await self.serving.before_restore(request, there, origin, sources, contents.size)
             receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)
             if overtaken(unless_after, receipt.undo):
                 raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
@@ -101,14 +102,17 @@ class Origins(Service):
         return answer.detail, ""
 
     @handles(operations.CREATE_NEW)
-    async def create(self, given: OneDatabase) -> dict[str, str]:
+    async def create(self, given: OneDatabase, request: Request) -> dict[str, str]:
         """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
         whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""
         until = trio.current_time() + _BUSY_S
         while True:
             try:
                 contents = Contents(EMPTY, (), size=1)
-                return {"id": (await self.put(given.app, given.name, contents, replace=False))[0]}
+                incarnation, _ = await self.put(
+                    request, given.app, given.name, contents, replace=False
+                )
+                return {"id": incarnation}
             except Rejected as rejected:
                 if rejected.problem == "not-empty":
                     detail = f"database with name {given.name} already exists"

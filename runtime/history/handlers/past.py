@@ -277,7 +277,7 @@ class Past(Service):
         size = 0
         if (receipt := record.receipt(key)) is None:
             origin = Origin(incarnation, await self._position(record, given.at, given.before))
-            size = await self._serving.before_restore(incarnation, origin, key=key)
+            size = await self._serving.before_restore(request, incarnation, origin, key=key)
             receipt = await restore(self._node, incarnation, origin, key=key)
         restored = operations.Restored(str(receipt.restored), str(receipt.undo), bool(used))
         _audited(request, restored)

@@ -23,7 +23,7 @@ from runtime.history.prebuilds import Order, Prebuilds, Report
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OneDatabase, Rejected
 from runtime.services.local_node import LocalNode
-from runtime.services.service import Service, handles
+from runtime.services.service import Request, Service, handles
 
 _POLL_S: Final = 0.25
 _WAKES: Final = 3
@@ -44,6 +44,7 @@ class Serving(Service):
 
     async def before_restore(
         self,
+        request: Request,
         incarnation: str,
         origin: Origin,
         sources: tuple[str, ...] = (),
@@ -62,17 +63,21 @@ class Serving(Service):
             The largest estimate of those bytes, for :meth:`until_served`.
 
         Raises:
-            Rejected: Another restore has taken effect meanwhile. A user may have interrupted this
-                one minutes ago, and ordered the other instead, so this one must not undo it.
+            Rejected: The client has left, or another restore has taken effect meanwhile. Nobody
+                would expect this restore then, which may have been ordered minutes ago.
         """
         records = self._node.state.records
         if (record := records.get(incarnation)) is None:
             return size
         successor = Generation(record.generation.number + 1, origin)
         size = await self._prebuild(record, successor, sources, size)
+        if size < prebuilds.LARGE:
+            return size
+        if request.is_abandoned:
+            raise Rejected("the client has left, so nothing was restored")
         current = records.get(incarnation, record)
         is_overtaken = current.generation.number != record.generation.number
-        if size >= prebuilds.LARGE and is_overtaken and current.receipt(key) is None:
+        if is_overtaken and current.receipt(key) is None:
             raise Rejected(
                 "another restore or import of this database has taken effect meanwhile, so this "
                 "one has changed nothing. Repeat it if you still want it"
