@@ -52,7 +52,7 @@ help: ## This list
 # ------------------------------------------------------------------------------------------------------- what users do
 
 run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
-	@$(PY) -m runtime.demo
+	@$(PY) -m runtime.cli.demo
 
 test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
 	$(COMPUTE) --tier quick $(ARGS)
@@ -114,7 +114,7 @@ lint-code:
 	$(PY) -m ruff format --check --quiet
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
 	$(PY) -m protocol.report.describe --check
-	$(PY) -m runtime.settings --markdown --check
+	$(PY) -m runtime.common.settings --markdown --check
 	$(PY) configs/tools/terms.py
 
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
@@ -128,7 +128,7 @@ format: $(VENV)/.dev ## Format code and pages
 
 pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 	$(PY) -m protocol.report.describe
-	$(PY) -m runtime.settings --markdown
+	$(PY) -m runtime.common.settings --markdown
 	$(PY) specs/commands.py
 	$(PY) specs/shown.py
 

@@ -10,6 +10,7 @@ import-linter checks (``pyproject.toml``):
 - ``dispatch``: the handlers of inputs that concern several features, such as a restart
 - ``report``: the status, and the generated pages
 - ``history``: the eviction of databases to the bucket, and the wakes that complete their history
+- ``balance``: the moves of replicas and leaders that even out the load of the nodes
 - ``reconfigure``: the end of a generation, for restores, recoveries and repairs without a wake
 - ``membership``: the replacement of lost replicas, rebuilds, decommissioning and resizing
 - ``drop``: the drop of a database, and quarantine

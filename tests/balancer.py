@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 import httpx
 
+from tests.cli.spawned.leftovers import REPOSITORY
 from tests.gateway.tls_world import Authority
 from tests.ports import free_port
-from tests.spawned.leftovers import REPOSITORY
 from tests.waits import listening, until
 
 LOG: Final = "haproxy.log"

@@ -21,7 +21,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from runtime.spawned.node import command
+from runtime.cli.spawned.node import command
 from tests.fork_server import fork
 from tests.launcher import Node
 

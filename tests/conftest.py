@@ -20,7 +20,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, Phase, settings
 
-from runtime.rqlited.binary import RqlitedMissing, find_binary
+from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 from tests import durations
 
 if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
@@ -268,7 +268,7 @@ def nothing_is_left_behind(tmp_path_factory: pytest.TempPathFactory) -> Iterator
     names our directories (an rqlited gets none of our environment) or carries our mark (a node, a
     worker). Whatever is found is ended, by its pid."""
     # This loads most of the node, which the process that only distributes the tests does not need.
-    from runtime.spawned.node import children
+    from runtime.cli.spawned.node import children
 
     temporary = str(tmp_path_factory.getbasetemp())
     os.environ[MARK] = str(os.getpid())

@@ -22,13 +22,13 @@ from typing import Any
 import trio
 from attrs import define, field
 
-from runtime.rqlited.binary import RqlitedMissing, find_binary
+from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 
 NODE, COMMAND = "runtime.node.command", "torpor.cli.main"
 """The modules whose ``main`` a fork can run."""
 
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload([NODE, "runtime.network.session", COMMAND, __name__])
+_SERVER.set_forkserver_preload([NODE, "runtime.node.network.session", COMMAND, __name__])
 
 # The server imports this module, so its forks inherit the binary's digest and need not compute it.
 with suppress(RqlitedMissing):
@@ -69,7 +69,7 @@ class Forked:
 
 
 async def fork(arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None) -> Any:
-    """Start a node, as :func:`runtime.spawned.node.spawn` expects of its ``start``. Returns a
+    """Start a node, as :func:`runtime.cli.spawned.node.spawn` expects of its ``start``. Returns a
     :class:`Forked`. ``stderr``: a file descriptor, or None for ours."""
     reading, writing = os.pipe()
     try:
@@ -120,7 +120,7 @@ def _run(
     environment: Mapping[str, str],
     descriptors: Mapping[int, Connection],
 ) -> None:
-    gc.freeze()  # as `runtime.machine.loading` does after its imports
+    gc.freeze()  # as `runtime.common.machine.loading` does after its imports
     os.setsid()
     os.environ.clear()
     os.environ.update(environment)

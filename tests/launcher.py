@@ -41,12 +41,8 @@ import trio
 from attrs import define, field, frozen
 
 from protocol.limits import REPLICA_COUNTS
-from runtime.history import replay
-from runtime.machine.loading import same_release
-from runtime.network import identity
-from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned.cluster import formed, node_rpc
-from runtime.spawned.node import (
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.node import (
     SpawnedNode,
     Start,
     children,
@@ -55,7 +51,11 @@ from runtime.spawned.node import (
     spawn,
     write_settings,
 )
-from runtime.trust.key_ring import new_key
+from runtime.common.machine.loading import same_release
+from runtime.common.trust.key_ring import new_key
+from runtime.node.history import replay
+from runtime.node.network import identity
+from runtime.node.recorder import DIRECTORY as RECORDINGS
 from sim.replay import Replay, files
 from tests.fork_server import fork
 from tests.harness import network

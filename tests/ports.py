@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 import random
 
-from runtime.machine.ports import Range, can_bind
-from runtime.spawned.node import PortBlock
+from runtime.cli.spawned.node import PortBlock
+from runtime.common.machine.ports import Range, can_bind
 
 _ALL = range(15_000, 32_000)
 """The ports for tests, which lie below the ephemeral ports of outgoing connections."""

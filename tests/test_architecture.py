@@ -214,7 +214,7 @@ def test_each_folder_has_a_map_that_names_its_modules() -> None:
 
 
 DECOMPRESSING = {
-    "runtime/pages/compression.py",
+    "runtime/common/pages/compression.py",
     "protocol/recording.py",  # has its own limit, since the engine imports nothing of ours
     "runtime/cli/importing/sources.py",  # unpacks the user's own file to the user's disk
 }

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.launcher import Node, blocking
 from tests.waits import until_asleep, until_leader, until_live

@@ -15,9 +15,9 @@ from typing import Any, TypeAlias, TypeVar
 import psutil
 import trio
 
-from runtime.machine.directories import Directories
-from runtime.rqlited import raft_log
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.directories import Directories
+from runtime.node.rqlited import raft_log
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from torpor.cli.rpc import Rejected
 

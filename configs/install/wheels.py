@@ -26,7 +26,7 @@ from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
 
-from runtime.rqlited.binary import BUNDLED, PINNED
+from runtime.node.rqlited.binary import BUNDLED, PINNED
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 LOCK: Final = ROOT / "configs" / "lock"
@@ -66,7 +66,7 @@ def _server(into: Path) -> None:
         sys.stderr.write("torpor: the pinned rqlited is not installed, so the wheel has none\n")
         _write(into, code, about)
         return
-    code[f"runtime/rqlited/{BUNDLED}"] = rqlited.read_bytes()
+    code[f"runtime/node/rqlited/{BUNDLED}"] = rqlited.read_bytes()
     about["licenses/rqlited/LICENSE"] = (ROOT / "configs" / "rqlited" / "LICENSE").read_bytes()
     _write(into, code, about, LINUX)
 

@@ -1,4 +1,4 @@
-# Alerts for Prometheus (R64). tests/admin/test_alerts.py lets each of them fire.
+# Alerts for Prometheus (R64). tests/node/admin/test_alerts.py lets each of them fire.
 # A node that is cut off thinks that all others are gone. So where the whole cluster is concerned,
 # the node with the best view counts.
 groups:

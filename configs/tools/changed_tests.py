@@ -24,22 +24,22 @@ CLIENT: Final = Path("runtime/client")
 PACKAGES: Final = (*map(Path, ("protocol", "runtime", "sim", "specs", "tests")), CLIENT / "torpor")
 
 TESTED_IN: Final = {
-    "runtime/sandbox": ("sandbox", "migrations", "sql"),
+    "runtime/sandbox": ("sandbox", "node/migrations", "common/sql"),
     "configs/corpus": ("sim",),
     "configs/scenarios": ("sim",),
     "configs/console": ("console",),
     "configs/monitoring": ("console",),
     "configs/install": ("wheels",),
-    "configs/node.yaml": ("settings",),
+    "configs/node.yaml": ("common/settings",),
     "configs/tools": ("tools",),
     "specs/examples": ("examples",),
     "specs": ("docs",),
-    "tests/scripts": ("sim", "rqlited"),
+    "tests/scripts": ("sim", "node/rqlited"),
 }
 """The folders of ``tests/`` for what imports cannot tell: files that tests read or run, and the
 sandbox, which real tests reach through SQL. The first entry that matches a file applies."""
 
-LAUNCHERS: Final = ("tests.launcher", "runtime.spawned.node")
+LAUNCHERS: Final = ("tests.launcher", "runtime.cli.spawned.node")
 """These start real nodes, and so depend on nearly everything. Many tests import them for a constant
 or a helper, so what they import does not count. The smoke tests cover it."""
 
@@ -104,6 +104,10 @@ def tests_of(file: Path) -> list[Path]:
     match file.parts:
         case ("tests", *_) if file.match("test_*.py"):
             return [file]
+        case ("tests" | "runtime", ("node" | "common") as process, folder, _, *_):
+            return [TESTS / process / folder]
+        case ("tests" | "runtime", "node", _):
+            return list((TESTS / "node").glob("test_*.py"))
         case ("tests" | "runtime", folder, _, *_) | (("protocol" | "sim") as folder, *_):
             return [TESTS / folder]
         case _ if file.suffix == ".md":

@@ -20,7 +20,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from runtime.requests.registry import OPERATIONS
+from runtime.common.operations.registry import OPERATIONS
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 PACKAGE: Final = ROOT / "runtime" / "client" / "torpor"

@@ -6,7 +6,8 @@ node can create and revoke keys, without a coordinator. Changes are broadcast, a
 repairs a lost broadcast (:mod:`protocol.cluster.directory_sync`).
 
 The engine knows only a key's digest; the runtime generates its text. The engine has no wall clock,
-so gateways check expiry, and :mod:`runtime.admin.applications` limits the number of valid keys.
+so gateways check expiry, and :mod:`runtime.node.admin.applications` limits the number of valid
+keys.
 """
 
 from __future__ import annotations

@@ -7,11 +7,12 @@ Those in use come first, and among them those with the fewest live members. Thei
 from __future__ import annotations
 
 from protocol import limits
+from protocol.balance import rebalance
 from protocol.cluster import epochs, health, liveness
 from protocol.ids import Peer
 from protocol.membership import change, unhealthy
 from protocol.planner import observe
-from protocol.reconfigure import rebalance, sleepers
+from protocol.reconfigure import sleepers
 from protocol.replica import process
 from protocol.replica.transitions import fire
 from protocol.state.node import PeerView

@@ -7,6 +7,4 @@ or the repair of a database that hibernates.
 - ``fence`` stops a replica whose generation has ended, and resumes it in the next one.
 - ``orders`` takes an operator's restore or recovery to a coordinator, and answers it.
 - ``sleepers`` changes the members of a hibernating database, and stores their new addresses.
-- ``rebalance`` uses ``sleepers`` to even out the nodes' replica counts.
-- ``rebalance_awake`` evens out their awake replicas and leaders, without a reconfiguration.
 """

@@ -252,7 +252,7 @@ class AwakePeriod:
 
 @define
 class Balance:
-    """The state of :mod:`protocol.reconfigure.rebalance_awake`."""
+    """The state of :mod:`protocol.balance.rebalance_awake`."""
 
     periods: dict[str, AwakePeriod] = Factory(dict[str, AwakePeriod])
     """All awake databases of the cluster, by incarnation."""

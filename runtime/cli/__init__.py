@@ -4,4 +4,6 @@ these by the entry points in ``pyproject.toml``.
 - ``start_commands`` runs nodes, with the help of ``up``.
 - ``importing/`` imports a database, and ``extracting/`` makes SQLite files with no node running.
 - ``simulator_commands`` hands over to the simulator.
+- ``spawned/`` runs nodes in subprocesses, for ``torpor up``, the demo and the tests.
+- ``demo/`` is ``make run``.
 """

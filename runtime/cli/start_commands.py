@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 
 import click
 
-from runtime.machine.system import require_linux
+from runtime.common.machine.system import require_linux
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Unusable
 from torpor.cli.output import echo
@@ -51,7 +51,7 @@ def up(
     # This import is late, because the event loop takes time to load and the other commands do not
     # need it.
     from runtime.cli import up
-    from runtime.spawned.node import NodeDidNotStart
+    from runtime.cli.spawned.node import NodeDidNotStart
 
     if fresh and directory is not None:
         raise click.UsageError("--fresh makes a directory of its own: leave out --dir")
@@ -267,7 +267,7 @@ def _chosen(changes: Sequence[str]) -> tuple[Path | None, list[str]]:
 
 def configured_data_dir(config: Path) -> Path:
     """Return the data directory that a file of settings names. Raises :class:`Unusable`."""
-    from runtime.settings.load import SettingsError, load
+    from runtime.common.settings.load import SettingsError, load
 
     try:
         return load(config).node.data_dir

@@ -23,15 +23,8 @@ import trio
 from attrs import field, frozen
 
 from protocol.limits import REPLICA_COUNTS
-from runtime.machine import cores
-from runtime.machine.directories import make_directory, write_atomic
-from runtime.machine.ports import can_bind
-from runtime.network.identity import DIRECTORY, SECRET
-from runtime.node import command, store
-from runtime.settings.load import SettingsError, load
-from runtime.settings.security import API_KEYS, ApiKey
-from runtime.spawned.cluster import formed, join, node_rpc
-from runtime.spawned.node import (
+from runtime.cli.spawned.cluster import formed, join, node_rpc
+from runtime.cli.spawned.node import (
     NodeDidNotStart,
     PortBlock,
     SpawnedNode,
@@ -42,7 +35,14 @@ from runtime.spawned.node import (
     until_interrupted,
     write_settings,
 )
-from runtime.trust.key_ring import digest_of, new_key
+from runtime.common.machine import cores
+from runtime.common.machine.directories import make_directory, write_atomic
+from runtime.common.machine.ports import can_bind
+from runtime.common.settings.load import SettingsError, load
+from runtime.common.settings.security import API_KEYS, ApiKey
+from runtime.common.trust.key_ring import digest_of, new_key
+from runtime.node import command, store
+from runtime.node.network.identity import DIRECTORY, SECRET
 from torpor.cli.rpc import Rejected, Unreachable
 
 APP: Final = "app"
@@ -70,7 +70,7 @@ class Options:
 
 def run(directory: Path | None, options: Options, say: Callable[[str], None]) -> None:
     """Run the nodes until Ctrl-C. If ``directory`` is None, a temporary one is used and deleted at
-    the end. Raises :class:`~runtime.spawned.node.NodeDidNotStart`."""
+    the end. Raises :class:`~runtime.cli.spawned.node.NodeDidNotStart`."""
     place = directory or Path(tempfile.mkdtemp(prefix="torpor-"))
     failed: list[NodeDidNotStart] = []
 

@@ -11,8 +11,9 @@ write through its functions.
 - ``routing/`` finds the worker that can serve a call, and forwards the call to it.
 - ``database/`` reads and writes a local replica, and ``pool/`` has the sandboxes that run the SQL.
 - ``worker`` starts a worker process, and ``main`` builds its components. ``log`` writes its log.
+- ``metrics_server/`` is a small program of its own, which serves ``/metrics`` with ``edge/``.
 
-Workers are separate processes that run on uvloop, under :mod:`runtime.workers`. Inside the trio
-node the same server is eight times slower, and every query would compete with heartbeats for one
-interpreter.
+Workers are separate processes that run on uvloop, under :mod:`runtime.node.workers`. Inside the
+trio node the same server is eight times slower, and every query would compete with heartbeats for
+one interpreter.
 """

@@ -23,8 +23,8 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.machine import clock
-from runtime.sql.normalization import Normalized
+from runtime.common.machine import clock
+from runtime.common.sql.normalization import Normalized
 
 _STDERR: Final = 2
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}

@@ -35,7 +35,7 @@ from protocol.workers import (
     TrustGateways,
     WorkerJoined,
 )
-from runtime.channel.frames import (
+from runtime.common.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Answer,
@@ -69,7 +69,15 @@ from runtime.channel.frames import (
     Writes,
     pack,
 )
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
+from runtime.common.machine.quota import AppLimits, Full
+from runtime.common.machine.saturation import CpuSaturation
+from runtime.common.requests.calls import Call
+from runtime.common.requests.shares import Shares
+from runtime.common.settings import tls_pair
+from runtime.common.sql.work import Work
+from runtime.common.trust import tls
 from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
@@ -104,14 +112,6 @@ from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.stalls import StallDetector
-from runtime.machine import clock
-from runtime.machine.quota import AppLimits, Full
-from runtime.machine.saturation import CpuSaturation
-from runtime.requests.calls import Call
-from runtime.requests.shares import Shares
-from runtime.settings import tls_pair
-from runtime.sql.work import Work
-from runtime.trust import tls
 
 
 @frozen

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from runtime.machine.loading import lean
+from runtime.common.machine.loading import lean
 
 if __name__ == "__main__":
     with lean():

@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 import sys
 
-from runtime.machine.loading import lean
-from runtime.machine.system import require_linux
+from runtime.common.machine.loading import lean
+from runtime.common.machine.system import require_linux
 
 if __name__ == "__main__":
     require_linux()

@@ -39,64 +39,64 @@ from protocol.wire.messages import HealthReport
 from protocol.wire.records import Record
 from protocol.workers import WorkerLeft
 from runtime import __version__
-from runtime.admin.control import Control
-from runtime.admin.feature import add_admin
-from runtime.admin.rotation import Rotation, credentials
-from runtime.changes.feature import add_changes
-from runtime.channel.frames import FromWorker, NewLeader
-from runtime.confinement.limits import shortfall
-from runtime.fleet.query import FleetQuery
-from runtime.fleet.tasks import QUERY
-from runtime.history.bucket.catalog import Profile
-from runtime.history.bucket.encryption import Secret
-from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.service import Bucket, place
-from runtime.history.feature import add_history
-from runtime.history.replay import replay_log
-from runtime.machine import clock, cores, randomness, uploads
-from runtime.machine.directories import Directories
-from runtime.machine.ports import Ports
-from runtime.machine.reserve import DiskReserve
-from runtime.migrations.feature import add_migrations
-from runtime.migrations.tasks import REHEARSAL
-from runtime.network import certificates
-from runtime.network.addresses import PeerAddress, advertised, advertised_host
-from runtime.network.book import FILE, AddressBook
-from runtime.network.cluster_ca import ClusterCa, IssuedTls
-from runtime.network.identity import DIRECTORY, Identity
-from runtime.network.join import tokens
-from runtime.network.join.server import JoinServer, Welcome
-from runtime.network.network import Network
+from runtime.common.channel.frames import FromWorker, NewLeader
+from runtime.common.confinement.limits import shortfall
+from runtime.common.machine import clock, cores, randomness, uploads
+from runtime.common.machine.directories import Directories
+from runtime.common.machine.ports import Ports
+from runtime.common.machine.reserve import DiskReserve
+from runtime.common.operations.declaration import Identity as Caller
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.settings import logs, saved
+from runtime.common.settings.kinds import Address
+from runtime.common.settings.load import Settings
+from runtime.common.settings.sections import GatewaySettings
+from runtime.common.tasks.fleet import QUERY
+from runtime.common.tasks.migrations import REHEARSAL
+from runtime.common.tasks.scans import F, Program, T
+from runtime.node.admin.control import Control
+from runtime.node.admin.feature import add_admin
+from runtime.node.admin.rotation import Rotation, credentials
+from runtime.node.changes.feature import add_changes
 from runtime.node.driver import Driver, monotonic
 from runtime.node.execute import Executor, Halted, RolledBack
+from runtime.node.fleet.query import FleetQuery
 from runtime.node.gray_failures import GrayFailures
+from runtime.node.history.bucket.catalog import Profile
+from runtime.node.history.bucket.encryption import Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.service import Bucket, place
+from runtime.node.history.feature import add_history
+from runtime.node.history.replay import replay_log
 from runtime.node.housekeeping import Housekeeping
+from runtime.node.migrations.feature import add_migrations
 from runtime.node.monitors import Monitors
+from runtime.node.network import certificates
+from runtime.node.network.addresses import PeerAddress, advertised, advertised_host
+from runtime.node.network.book import FILE, AddressBook
+from runtime.node.network.cluster_ca import ClusterCa, IssuedTls
+from runtime.node.network.identity import DIRECTORY, Identity
+from runtime.node.network.join import tokens
+from runtime.node.network.join.server import JoinServer, Welcome
+from runtime.node.network.network import Network
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
+from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.confinement import ConfinementStatus
+from runtime.node.rqlited.relay import Relay
+from runtime.node.rqlited.supervisor import StartSpec, Supervisor
+from runtime.node.scans.scanner import Scanner, ScanSandbox
+from runtime.node.services.audit import AuditLog
+from runtime.node.services.cluster_time import ClusterTime
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+from runtime.node.statistics.feature import add_statistics
 from runtime.node.store import Store
-from runtime.requests.operations import Identity as Caller
-from runtime.requests.registry import OPERATIONS
-from runtime.rqlited.binary import Binary
-from runtime.rqlited.confinement import ConfinementStatus
-from runtime.rqlited.relay import Relay
-from runtime.rqlited.supervisor import StartSpec, Supervisor
-from runtime.scans.scanner import Scanner, ScanSandbox
-from runtime.scans.tasks import F, Program, T
-from runtime.services.audit import AuditLog
-from runtime.services.cluster_time import ClusterTime
-from runtime.services.local_node import LocalNode
-from runtime.services.service import Service
-from runtime.settings import logs, saved
-from runtime.settings.kinds import Address
-from runtime.settings.load import Settings
-from runtime.settings.sections import GatewaySettings
-from runtime.statistics.feature import add_statistics
-from runtime.workers.bind import bound, reached_at
-from runtime.workers.public_tls import PublicTls
-from runtime.workers.settings import worker_config
-from runtime.workers.status import GatewayStatus
-from runtime.workers.workers import GatewayHost
+from runtime.node.workers.bind import bound, reached_at
+from runtime.node.workers.public_tls import PublicTls
+from runtime.node.workers.settings import worker_config
+from runtime.node.workers.status import GatewayStatus
+from runtime.node.workers.workers import GatewayHost
 
 WAKE_BEHIND: Final = 1.0
 """Seconds from a worker's report of frequent reads of a sealed replica to the wake of its database.
@@ -250,7 +250,7 @@ async def assemble(
 
     Raises:
         OSError: A file cannot be read or written.
-        runtime.workers.bind.GatewayFailed: One of the node's ports is taken, or an
+        runtime.node.workers.bind.GatewayFailed: One of the node's ports is taken, or an
             issuer's key cannot be used.
     """
     settings, data_dir = means.settings, means.directories.data_dir

@@ -14,7 +14,7 @@ from typing import Final, NoReturn
 
 from protocol import recording
 from protocol.node import Node
-from runtime.machine import memory_files
+from runtime.common.machine import memory_files
 
 _NICE: Final = 5
 

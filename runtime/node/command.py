@@ -23,26 +23,26 @@ from attrs import evolve
 
 from protocol.state.founding import Founding
 from protocol.wire.codec import CodecError
-from runtime.history.bucket.encryption import BucketError, Secret
-from runtime.history.handlers.backups import WAIVER
-from runtime.machine.directories import Directories, DirectoryUnusable
-from runtime.machine.heap import use_one_arena
-from runtime.network import identity
-from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own
-from runtime.network.identity import IdentityUnusable
-from runtime.network.join.client import NotJoined
+from runtime.common.machine.directories import Directories, DirectoryUnusable
+from runtime.common.machine.heap import use_one_arena
+from runtime.common.settings import logs
+from runtime.common.settings.kinds import Address
+from runtime.common.settings.load import Settings, SettingsError, ignored, load
 from runtime.node import life, rolled_back, systemd, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted, RolledBack
+from runtime.node.history.bucket.encryption import BucketError, Secret
+from runtime.node.history.handlers.backups import WAIVER
+from runtime.node.network import identity
+from runtime.node.network.addresses import CannotListen, advertised_host, check_listen, check_own
+from runtime.node.network.identity import IdentityUnusable
+from runtime.node.network.join.client import NotJoined
+from runtime.node.rqlited import confinement as rqlited_confined
+from runtime.node.rqlited.binary import Binary, RqlitedMissing, find_binary
+from runtime.node.rqlited.confinement import CannotConfine
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable, check_owner
-from runtime.rqlited import confinement as rqlited_confined
-from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
-from runtime.rqlited.confinement import CannotConfine
-from runtime.settings import logs
-from runtime.settings.kinds import Address
-from runtime.settings.load import Settings, SettingsError, ignored, load
-from runtime.workers import bind
-from runtime.workers.bind import GatewayFailed
+from runtime.node.workers import bind
+from runtime.node.workers.bind import GatewayFailed
 
 CLUSTER: Final = "cluster"
 """The cluster's id, as a fact of the store."""

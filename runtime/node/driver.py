@@ -24,7 +24,7 @@ import trio
 
 from protocol.effects import Effects, Write
 from protocol.inputs import Input, Tick
-from runtime.machine import clock
+from runtime.common.machine import clock
 
 QUEUE: Final = 100_000
 """The most inputs that may wait. Workers are bounded by their own requests, so only a bug can reach

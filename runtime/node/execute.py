@@ -26,24 +26,24 @@ from protocol import effects, inputs
 from protocol.limits import CAMPAIGN_CHECK
 from protocol.wire.messages import Heartbeat
 from protocol.wire.records import Position
-from runtime.channel import frames
-from runtime.history.bucket.service import Bucket
-from runtime.history.errors import HistoryError
-from runtime.history.prebuilds import Prebuilds
-from runtime.history.service import Histories
-from runtime.machine import threads, timeouts
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.machine.ports import Ports, PortsExhausted
-from runtime.machine.quota import AppLimits
-from runtime.network.network import Network
+from runtime.common.channel import frames
+from runtime.common.machine import threads, timeouts
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.ports import Ports, PortsExhausted
+from runtime.common.machine.quota import AppLimits
 from runtime.node.driver import monotonic
-from runtime.rqlited import contents, sealed_files
-from runtime.rqlited.http import RqliteError
-from runtime.rqlited.outcomes import OriginMissing
-from runtime.rqlited.running import Run
-from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
-from runtime.rqlited.tls import server_name
-from runtime.workers.workers import GatewayHost
+from runtime.node.history.bucket.service import Bucket
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.prebuilds import Prebuilds
+from runtime.node.history.service import Histories
+from runtime.node.network.network import Network
+from runtime.node.rqlited import contents, sealed_files
+from runtime.node.rqlited.http import RqliteError
+from runtime.node.rqlited.outcomes import OriginMissing
+from runtime.node.rqlited.running import Run
+from runtime.node.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
+from runtime.node.rqlited.tls import server_name
+from runtime.node.workers.workers import GatewayHost
 
 PROBE_TIMEOUT: Final = 5.0
 """Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that

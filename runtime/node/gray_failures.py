@@ -23,10 +23,10 @@ from protocol import limits
 from protocol.cluster.gray_failures import REASONS, Detector
 from protocol.inputs import DegradationChanged
 from protocol.report.advice import Finding
-from runtime.channel.frames import Lease
-from runtime.machine import clock, threads, timeouts
-from runtime.services.local_node import LocalNode
-from runtime.services.service import Service
+from runtime.common.channel.frames import Lease
+from runtime.common.machine import clock, threads, timeouts
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
 
 PROBE_INTERVAL_S: Final = limits.HEALTH_ROUND / 2 / limits.SECOND
 """The pause between two syncs. It is below a round, so that all nodes notice a fault of shared

@@ -1,5 +1,5 @@
 """Reports to the engine which databases have data in the data directory, every hour. The engine
-decides what is set aside (R51), and :mod:`runtime.history.leftovers` deletes that later."""
+decides what is set aside (R51), and :mod:`runtime.node.history.leftovers` deletes that later."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import trio
 from attrs import frozen
 
 from protocol.inputs import DataFound
-from runtime.machine import threads, uploads
-from runtime.machine.directories import Directories
-from runtime.services.local_node import LocalNode
-from runtime.services.service import Service
+from runtime.common.machine import threads, uploads
+from runtime.common.machine.directories import Directories
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
 
 _HOUR: Final = 3600.0
 

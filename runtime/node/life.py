@@ -27,15 +27,15 @@ import structlog
 import trio
 
 from protocol.inputs import Stopping
-from runtime.machine.directories import write_atomic
-from runtime.network.join.server import instructions
+from runtime.common.machine.directories import write_atomic
+from runtime.common.settings.kinds import Address
 from runtime.node import rolled_back, systemd
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted, RolledBack
-from runtime.rqlited.supervisor import Supervisor
-from runtime.settings.kinds import Address
-from runtime.workers.workers import NotRestarted
+from runtime.node.network.join.server import instructions
+from runtime.node.rqlited.supervisor import Supervisor
+from runtime.node.workers.workers import NotRestarted
 
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's

@@ -13,31 +13,31 @@ from protocol.inputs import DiskChanged, RqlitedChecked
 from protocol.report.advice import Finding
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.admin.peer_ports import PeerPorts
-from runtime.channel.frames import ShortOfDisk
-from runtime.machine import timeouts
-from runtime.machine.quota import AT_ITS_LIMIT, Quota
-from runtime.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
-from runtime.rqlited.monitors.damage import DamageMonitor
-from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
-from runtime.rqlited.monitors.logs import LogMonitor
-from runtime.rqlited.monitors.program import ProgramMonitor
-from runtime.rqlited.monitors.replication import ReplicationMonitor
-from runtime.rqlited.monitors.scrub import ScrubMonitor
-from runtime.rqlited.monitors.sizes import SizeMonitor
-from runtime.rqlited.monitors.stall import StallMonitor
-from runtime.rqlited.supervisor import Supervisor
-from runtime.services.local_node import LocalNode
-from runtime.services.service import Service
-from runtime.settings.load import Settings
-from runtime.workers.workers import GatewayHost
+from runtime.common.channel.frames import ShortOfDisk
+from runtime.common.machine import timeouts
+from runtime.common.machine.quota import AT_ITS_LIMIT, Quota
+from runtime.common.settings.load import Settings
+from runtime.node.admin.peer_ports import PeerPorts
+from runtime.node.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
+from runtime.node.rqlited.monitors.damage import DamageMonitor
+from runtime.node.rqlited.monitors.deleted import DeletedFilesMonitor
+from runtime.node.rqlited.monitors.logs import LogMonitor
+from runtime.node.rqlited.monitors.program import ProgramMonitor
+from runtime.node.rqlited.monitors.replication import ReplicationMonitor
+from runtime.node.rqlited.monitors.scrub import ScrubMonitor
+from runtime.node.rqlited.monitors.sizes import SizeMonitor
+from runtime.node.rqlited.monitors.stall import StallMonitor
+from runtime.node.rqlited.supervisor import Supervisor
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+from runtime.node.workers.workers import GatewayHost
 
 
 class Monitors(Service):
     """All monitors of one node.
 
     Args:
-        origin_size: See :meth:`runtime.history.service.Histories.origin_size`.
+        origin_size: See :meth:`runtime.node.history.service.Histories.origin_size`.
     """
 
     def __init__(

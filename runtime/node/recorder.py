@@ -34,8 +34,8 @@ from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from runtime.machine import threads, timeouts
-from runtime.machine.clock import wall_ns
+from runtime.common.machine import threads, timeouts
+from runtime.common.machine.clock import wall_ns
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from runtime.machine.directories import write_atomic
-from runtime.settings.load import Settings
+from runtime.common.machine.directories import write_atomic
+from runtime.common.settings.load import Settings
 
 FILE: Final = "rolled-back"
 """The marker in the data directory. It contains the evidence."""

@@ -19,35 +19,35 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.state.founding import Founding
-from runtime.admin.rotation import credentials
-from runtime.history.bucket import backup
-from runtime.history.bucket.catalog import Catalog, Profile
-from runtime.history.bucket.encryption import KEY_BYTES, Secret
-from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Prefix
-from runtime.history.errors import HistoryError
-from runtime.history.handlers import rebuild
-from runtime.history.handlers.backups import WAIVER
-from runtime.history.handlers.past import moment
-from runtime.machine import clock
-from runtime.machine.directories import sync_directory, write_atomic
-from runtime.network import identity
-from runtime.network.addresses import advertised_host, parse
-from runtime.network.cluster_ca import ClusterCa
-from runtime.network.join import client, tokens
-from runtime.network.join.client import NotJoined
-from runtime.network.join.peers import find_cluster
-from runtime.network.join.server import NEW_TOKEN, Welcome, instructions, invitation
-from runtime.network.join.tokens import Token
-from runtime.network.keyring import Keyring
+from runtime.common.machine import clock
+from runtime.common.machine.directories import sync_directory, write_atomic
+from runtime.common.operations.declaration import Rejected
+from runtime.common.settings import saved
+from runtime.common.settings.kinds import Address, InvalidValue, bucket_url
+from runtime.common.settings.load import SAVED, Settings, load
 from runtime.node import command
+from runtime.node.admin.rotation import credentials
 from runtime.node.command import NotFounded
+from runtime.node.history.bucket import backup
+from runtime.node.history.bucket.catalog import Catalog, Profile
+from runtime.node.history.bucket.encryption import KEY_BYTES, Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers import rebuild
+from runtime.node.history.handlers.backups import WAIVER
+from runtime.node.history.handlers.past import moment
 from runtime.node.life import STATUS
+from runtime.node.network import identity
+from runtime.node.network.addresses import advertised_host, parse
+from runtime.node.network.cluster_ca import ClusterCa
+from runtime.node.network.join import client, tokens
+from runtime.node.network.join.client import NotJoined
+from runtime.node.network.join.peers import find_cluster
+from runtime.node.network.join.server import NEW_TOKEN, Welcome, instructions, invitation
+from runtime.node.network.join.tokens import Token
+from runtime.node.network.keyring import Keyring
 from runtime.node.store import FILE, InUse, check_owner
-from runtime.requests.operations import Rejected
-from runtime.settings import saved
-from runtime.settings.kinds import Address, InvalidValue, bucket_url
-from runtime.settings.load import SAVED, Settings, load
 
 PEER_PORT: Final = 4001
 PORTS: Final = {"gateway.listen": 9443, "gateway.internal_listen": 8443, "node.join_listen": 9345}
@@ -88,7 +88,7 @@ def init(
         starts: The node runs next, and prints how to join it once that works.
         preshared: The text of a join token that the operator has chosen, or empty.
         peers: The URLs for joining of all machines that get this command. See
-            :mod:`runtime.network.join.peers`.
+            :mod:`runtime.node.network.join.peers`.
 
     Returns:
         What to print.

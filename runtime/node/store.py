@@ -25,8 +25,8 @@ from typing import Final
 from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
-from runtime.machine import threads
-from runtime.machine.directories import make_directory, sync_file_system
+from runtime.common.machine import threads
+from runtime.common.machine.directories import make_directory, sync_file_system
 from runtime.node import version_file
 
 FILE: Final = "torpor.db"

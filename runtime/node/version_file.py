@@ -14,7 +14,7 @@ import msgspec
 
 from protocol.wire.versions import ClusterVersion, Versions, directory_mismatch
 from runtime import __version__
-from runtime.machine.directories import write_atomic
+from runtime.common.machine.directories import write_atomic
 
 FILE: Final = "version.json"
 

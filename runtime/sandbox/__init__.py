@@ -1,8 +1,8 @@
 """All code that opens a tenant's database. It runs only in confined processes.
 
 Native code runs SQL and checks files. One input can make it run for hours, exhaust memory or crash,
-which in a worker would hit all its clients. :mod:`runtime.confinement.limits` says what a sandbox
-may do. Start with ``session/``, which runs the statements of clients.
+which in a worker would hit all its clients. :mod:`runtime.common.confinement.limits` says what a
+sandbox may do. Start with ``session/``, which runs the statements of clients.
 
 - ``sql_sandbox`` is the program that :mod:`runtime.gateway.pool` starts for them.
 - ``inner`` is the tenant's database as one connection sees it, with the edits that it has made.

@@ -13,10 +13,10 @@ from typing import Final
 
 import apsw
 
-from runtime.pages import layout
-from runtime.pages.layout import PAGE, USABLE, Edits
-from runtime.pages.outer import FREE, OuterFile
-from runtime.pages.vfs import File, Scratch, TemporaryFile
+from runtime.common.pages import layout
+from runtime.common.pages.layout import PAGE, USABLE, Edits
+from runtime.common.pages.outer import FREE, OuterFile
+from runtime.common.pages.vfs import File, Scratch, TemporaryFile
 
 _EDIT_BYTES: Final = 40
 """The overhead of one edit for the replicas, expressed as a number of bytes of data."""
@@ -50,7 +50,7 @@ class Misses:
 
 class InnerFile(File):
     """A file for SQLite. Reads raise what those of :class:`OuterFile` raise, and writes raise
-    :class:`~runtime.pages.vfs.NoRoom`. Closing it closes ``outer``."""
+    :class:`~runtime.common.pages.vfs.NoRoom`. Closing it closes ``outer``."""
 
     def __init__(self, outer: OuterFile, scratch: Scratch) -> None:
         self.outer, self._scratch = outer, scratch

@@ -13,16 +13,16 @@ from typing import Any
 import apsw
 import msgspec
 
-from runtime.confinement.framing import receive, send
-from runtime.confinement.sql_limits import Limits
-from runtime.fleet.tasks import Query, QueryFinding
+from runtime.common.confinement.framing import receive, send
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Form, Statement, encode
+from runtime.common.tasks.fleet import Query, QueryFinding
 from runtime.sandbox import scan as sandbox
 from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.migrations.standing import Schema
 from runtime.sandbox.session.effects import from_json
 from runtime.sandbox.session.errors import Failed, NeedsLock
-from runtime.sql import lexer
-from runtime.sql.messages import Form, Statement, encode
 
 _Schemas = dict[tuple[str, ...], Schema]
 """The schemas that the migrators of one query have computed, which they share."""

@@ -14,14 +14,14 @@ from typing import Final
 
 import apsw
 
-from runtime.confinement import limits
-from runtime.confinement.sql_limits import Limits
-from runtime.pages.outer import Damaged
-from runtime.pages.vfs import NoRoom
-from runtime.pages.wal_view import FilesReplaced, ViewLost
+from runtime.common.confinement import limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.pages.outer import Damaged
+from runtime.common.pages.vfs import NoRoom
+from runtime.common.pages.wal_view import FilesReplaced, ViewLost
+from runtime.common.tasks.scans import F
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.errors import NO_MEMORY, Failed, no_room
-from runtime.scans.tasks import F
 
 CHARACTERS: Final = 600
 """The longest text in a finding."""

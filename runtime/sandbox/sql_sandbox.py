@@ -7,7 +7,7 @@ import sys
 
 import msgspec
 
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
 from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.session import process
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import operator
 from typing import Final
 
+from protocol.balance import rebalance, rebalance_awake
 from protocol.cluster import maintenance, placement
 from protocol.dispatch import shutdown
 from protocol.ids import Peer
 from protocol.local import gates
-from protocol.reconfigure import rebalance, rebalance_awake
 from protocol.replica import admission, handover
 from protocol.state.replica import Replica
 from protocol.turn import Turn

@@ -1,6 +1,6 @@
 """Ablations of archives, uploads and eviction.
 
-Those of ``sim.rqlite`` switch off the model's counterpart of a guard in ``runtime.history``. They
+Those of ``sim.rqlite`` switch off the model's counterpart of a guard in ``runtime.node.history``. They
 show that the rule is needed, and that the checks notice its absence.
 """
 

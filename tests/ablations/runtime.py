@@ -14,16 +14,16 @@ from unittest.mock import patch
 
 from protocol.replica import archive
 from protocol.wire.records import Generation
+from runtime.common.machine.clock import Clock
+from runtime.common.pages import log_check
 from runtime.gateway.routing.router import Router
-from runtime.history import search
-from runtime.history.archiver import Archiver
-from runtime.history.bucket.lag import Lag
-from runtime.history.bucket.witness import Witness
-from runtime.history.last_use import LastUse
-from runtime.history.remnants import Remnants
-from runtime.history.service import Histories
-from runtime.machine.clock import Clock
-from runtime.pages import log_check
+from runtime.node.history import search
+from runtime.node.history.archiver import Archiver
+from runtime.node.history.bucket.lag import Lag
+from runtime.node.history.bucket.witness import Witness
+from runtime.node.history.last_use import LastUse
+from runtime.node.history.remnants import Remnants
+from runtime.node.history.service import Histories
 from tests.ablations.switches import Switch, never, replaced
 
 _fetch: Final = Histories.fetch

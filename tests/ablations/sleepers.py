@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from protocol.balance import rebalance
 from protocol.cluster import epochs, placement
 from protocol.ids import Peer
-from protocol.reconfigure import coordinator, rebalance, sleepers
+from protocol.reconfigure import coordinator, sleepers
 from protocol.turn import Turn
 from protocol.wire.records import Record
 from tests.ablations.ablation import Ablation

@@ -20,8 +20,8 @@ import trio
 from rich.console import Console
 
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
-from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned.node import NodeDidNotStart, until_interrupted
+from runtime.cli.spawned.node import NodeDidNotStart, until_interrupted
+from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 from tests.bench import app, attacks, figures, plot, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies

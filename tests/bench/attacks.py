@@ -25,11 +25,11 @@ import psutil
 import trio
 from attrs import define, field, frozen
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.bench.figures import BenchFailed
 from tests.bench.measured import eventually, until
+from tests.common.sql import hrana
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
-from tests.sql import hrana
 from tests.waits import until_asleep, until_leader
 
 PATHS: Final = ("direct", "forwarded", "websocket", "haproxy")

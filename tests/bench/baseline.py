@@ -20,11 +20,11 @@ from typing import Final
 import trio
 from attrs import define
 
-from runtime.machine.directories import ReplicaFiles
-from runtime.machine.ports import LOOPBACK, free_port
-from runtime.rqlited.binary import Binary
-from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
-from tests.rqlited.raft_messages import TIMEOUT_NOW
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.common.machine.ports import LOOPBACK, free_port
+from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.preparation import StartSpec, Timers, arguments, environment
+from tests.node.rqlited.raft_messages import TIMEOUT_NOW
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS bench (id INTEGER PRIMARY KEY, value TEXT)"
 INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"

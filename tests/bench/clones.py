@@ -21,8 +21,8 @@ from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
 from protocol.wire.records import Record
 from protocol.wire.rows import Seen
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.machine.file_stat import FileStat
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.file_stat import FileStat
 from runtime.node.store import Store
 from tests.launcher import APP
 

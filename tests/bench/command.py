@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from tests.spawned.leftovers import REPOSITORY, leftovers
+from tests.cli.spawned.leftovers import REPOSITORY, leftovers
 
 
 async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:

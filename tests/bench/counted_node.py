@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import trio
 
-from runtime.machine.loading import lean
+from runtime.common.machine.loading import lean
 
 FILE: Final = "counts.jsonl"
 COUNTED: Final = ("steps", "messages", "commits", "HTTP requests", "thread hops", "iterations")
@@ -42,10 +42,10 @@ def _count_calls(owner: Any, method: str, name: str) -> None:
 def main() -> None:
     with lean():
         from protocol.node import Node
-        from runtime.machine import threads
-        from runtime.network.inbox import Inbox
+        from runtime.common.machine import threads
+        from runtime.node.network.inbox import Inbox
+        from runtime.node.rqlited.http import RqliteHttp
         from runtime.node.store import Store
-        from runtime.rqlited.http import RqliteHttp
 
     _count_calls(Node, "step", "steps")
     _count_calls(Inbox, "message", "messages")

@@ -17,8 +17,8 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.rqlited import relay_server
-from runtime.spawned.node import children
+from runtime.cli.spawned.node import children
+from runtime.node.rqlited import relay_server
 from tests.bench.baseline import CREATE, INSERT
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.measured import Measured, measured

@@ -17,17 +17,17 @@ import psutil
 import trio
 from rich.console import Console
 
+from runtime.cli.spawned.cluster import formed
+from runtime.common.sql.messages import Effect
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.effects import Effects
-from runtime.spawned.cluster import formed
-from runtime.sql.messages import Effect
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, authorization, eventually, measured
+from tests.common.pages.replica import replica_with_sandbox, request
 from tests.launcher import APP, Node
-from tests.pages.replica import replica_with_sandbox, request
 from tests.waits import until_leader
 from torpor import AsyncClient
 

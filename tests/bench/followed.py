@@ -2,7 +2,7 @@
 
 Three nodes with a bucket get one write after another, so each is an entry of the Raft log. A client
 follows meanwhile with requests that do not wait, which involve all members, and has to see each row
-once. The writes take minutes and not days, so ``tests/history/test_compaction.py`` covers age."""
+once. The writes take minutes and not days, so ``tests/node/history/test_compaction.py`` covers age."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.machine.directories import Directories
+from runtime.common.machine.directories import Directories
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, measured
-from tests.history.bucket.backups import settings
 from tests.launcher import APP
+from tests.node.history.bucket.backups import settings
 from torpor import AsyncClient, AsyncDatabase
 
 NAME: Final = "followed"

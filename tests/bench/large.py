@@ -27,8 +27,8 @@ import trio
 from attrs import Factory, define
 from rich.console import Console
 
-from runtime.settings.sections import DatabaseSettings, DiscoverySettings
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.settings.sections import DatabaseSettings, DiscoverySettings
 from tests.bench import events, systems
 from tests.bench.events import Reference
 from tests.bench.figures import BenchFailed, Figure, Objective

@@ -30,9 +30,9 @@ import trio
 from attrs import define, field
 from rich.console import Console
 
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import Timers
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.preparation import Timers
 from tests.bench import baseline, counted_node, systems
 from tests.bench.clones import name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective

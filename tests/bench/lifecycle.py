@@ -22,8 +22,8 @@ from typing import Final
 from attrs import define, field
 from rich.console import Console
 
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import Timers
+from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.preparation import Timers
 from tests.bench.baseline import (
     CREATE,
     INSERT,

@@ -14,7 +14,7 @@ import trio
 from attrs import define
 from rich.console import Console
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.bench.baseline import CREATE
 from tests.bench.figures import BenchFailed
 from tests.launcher import APP, Node, cluster
@@ -130,7 +130,7 @@ async def measured(
     directory: Path, size: int, *, replicas: int, **options: Any
 ) -> AsyncGenerator[Measured]:
     """A client for the launcher's :func:`cluster`, which takes ``options``. Raises
-    :class:`runtime.spawned.node.NodeDidNotStart`."""
+    :class:`runtime.cli.spawned.node.NodeDidNotStart`."""
     database = {"replication_factor": replicas} | options.pop("database", {})
     options |= {"database": database}
     async with (

@@ -25,9 +25,9 @@ import trio
 from attrs import Factory, frozen
 from rich.console import Console
 
-from runtime.rqlited import relay_server
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import Timers
+from runtime.node.rqlited import relay_server
+from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.preparation import Timers
 from tests.bench.baseline import CREATE, Baseline, baseline_create, baseline_stop, baseline_write
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.load import NUMBER, ROWS, Result, Target, closed_loop, generate, open_loop

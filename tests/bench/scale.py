@@ -22,10 +22,10 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.machine.loading import same_release
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.node import command
+from runtime.common.machine.loading import same_release
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned.cluster import formed, node_rpc
-from runtime.spawned.node import command
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, link_replica
 from tests.bench.figures import BenchFailed, Figure, Objective
@@ -50,7 +50,7 @@ async def scale(directory: Path, databases: int, window: float, console: Console
     :class:`BenchFailed`."""
     cluster = measured(directory, NODES, replicas=NODES, hibernation_timeout="1h")
     async with cluster as ours, AsyncExitStack() as stack:
-        stack.enter_context(patch("runtime.spawned.node.START_TIMEOUT", WITHIN))
+        stack.enter_context(patch("runtime.cli.spawned.node.START_TIMEOUT", WITHIN))
         with console.status(f"cloning one database into {databases}"):
             await ours.timed(0, "exec", MODEL, CREATE)
             await ours.put_to_sleep(MODEL, WITHIN)

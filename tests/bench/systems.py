@@ -26,9 +26,9 @@ import psutil
 import trio
 from attrs import Factory, define, field
 
+from runtime.cli.spawned.cluster import formed
+from runtime.cli.spawned.node import Start, command
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned.cluster import formed
-from runtime.spawned.node import Start, command
 from tests.bench import postgres, traffic
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, name_of_clone

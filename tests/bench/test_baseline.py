@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from runtime.rqlited.preparation import Timers
+from runtime.node.rqlited.preparation import Timers
 from tests.bench.baseline import BaselineFailed, baseline_create, baseline_stop, baseline_wake
-from tests.rqlited.rqlited_world import SPEED, binary
+from tests.node.rqlited.rqlited_world import SPEED, binary
 
 pytestmark = pytest.mark.real
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from runtime.spawned.node import NodeDidNotStart, port_blocks
+from runtime.cli.spawned.node import NodeDidNotStart, port_blocks
 from tests.bench.command import bench
 from tests.bench.figures import Figure, Objective, as_json, broken
-from tests.spawned.leftovers import REPOSITORY, leftovers
+from tests.cli.spawned.leftovers import REPOSITORY, leftovers
 from tests.waits import until
 
 

@@ -17,8 +17,8 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.machine import uploads
-from runtime.machine.directories import matching
+from runtime.common.machine import uploads
+from runtime.common.machine.directories import matching
 from tests.fork_server import run_command
 from tests.gateway.odd_file import contents, the_file
 from tests.launcher import APP, Node, cluster

@@ -24,7 +24,7 @@ from runtime.cli.importing.report import report
 from runtime.cli.importing.sources import digest, opened
 from runtime.sandbox.files.import_build import copy
 from runtime.sandbox.files.sqlite_file import connected
-from tests.sql.movies import MOVIES
+from tests.common.sql.movies import MOVIES
 from torpor.cli.errors import Failed
 
 TABLE = b"CREATE TABLE t (a);\nINSERT INTO t VALUES('one');\n"

@@ -16,7 +16,7 @@ import attrs
 import pytest
 from click.testing import CliRunner, Result
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.launcher import Node, blocking
 from torpor.cli import profiles, resolver, rpc
 from torpor.cli.main import main

@@ -13,8 +13,8 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from runtime.admin.control import LINE
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.node.admin.control import LINE
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, cluster, event, single_node
 from tests.waits import until_named

@@ -16,10 +16,10 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.network import identity
+from runtime.cli.spawned.node import children
+from runtime.common.settings.load import load
+from runtime.node.network import identity
 from runtime.node.store import FILE, Store
-from runtime.settings.load import load
-from runtime.spawned.node import children
 from tests.ports import free_port
 from torpor import Client
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import trio
 
+from runtime.cli.spawned.cluster import node_rpc
 from runtime.gateway.routing.sealed import FREQUENT_READS
-from runtime.rqlited.binary import find_binary
-from runtime.spawned.cluster import node_rpc
+from runtime.node.rqlited.binary import find_binary
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from tests.waits import until_one
 

@@ -11,7 +11,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die, lose_disk
 from tests.gateway.gateway_world import kind_of

@@ -14,7 +14,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.launcher import Node, cluster, event, join, merged
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]

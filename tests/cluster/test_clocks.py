@@ -16,12 +16,12 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.pages import boltdb
-from runtime.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.common.pages import boltdb
 from tests.cli.command import answer
 from tests.clocks import DAY, wall_clocks
-from tests.history.bucket.backups import settings
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
+from tests.node.history.bucket.backups import settings
 from tests.waits import inspected, until_asleep, until_leader
 
 pytestmark = pytest.mark.real

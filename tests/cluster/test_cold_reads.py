@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cluster.actions import answer, read_often
 from tests.launcher import Node, cluster, event, merged
 from tests.waits import until_asleep

@@ -14,8 +14,8 @@ import httpx
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
-from runtime.spawned.node import NodeDidNotStart
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import NodeDidNotStart
 from tests.cluster.actions import die
 from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, merged
 from tests.waits import inspected

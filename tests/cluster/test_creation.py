@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.cli.spawned.cluster import node_rpc
 from runtime.node.command import main
-from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.launcher import cluster, is_live, joining, merged
 from tests.waits import inspected

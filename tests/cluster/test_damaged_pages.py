@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.pages import outer
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.pages import outer
 from tests.cluster.actions import answer, die
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
 from tests.waits import inspected, members, until_asleep, until_leader, until_rows

@@ -15,14 +15,14 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.rqlited import relay_server
-from runtime.rqlited.usage import BREAK_EVEN_S
-from runtime.spawned.cluster import formed
-from runtime.spawned.node import children
+from runtime.cli.spawned.cluster import formed
+from runtime.cli.spawned.node import children
+from runtime.node.rqlited import relay_server
+from runtime.node.rqlited.usage import BREAK_EVEN_S
 from tests.cluster.actions import messages_sent
 from tests.harness.network import Service, cable, cut, switch
-from tests.history.bucket.backups import eventually
 from tests.launcher import WAIT_TIMEOUT, Node, cluster, event
+from tests.node.history.bucket.backups import eventually
 from tests.syscalls import frozen
 from tests.waits import inspected, log_end, members, until_leader, until_paused, until_rows
 

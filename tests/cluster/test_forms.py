@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.network.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import sections, write_settings
 from runtime.node.command import found_cluster, join_cluster
+from runtime.node.network.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
 from runtime.node.store import FILE, Store
-from runtime.spawned.cluster import node_rpc
-from runtime.spawned.node import sections, write_settings
 from tests.launcher import cluster
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.gateway.gateway_world import kind_of
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event

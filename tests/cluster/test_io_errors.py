@@ -22,13 +22,11 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.machine.directories import ReplicaFiles
-from runtime.pages.snapshot_files import FULL_NEEDED
-from runtime.rqlited import credentials, wal
-from runtime.rqlited.http import RqliteHttp
-from runtime.spawned.cluster import formed, node_rpc
-from tests.history.bucket import backups
-from tests.history.bucket.backups import ROWS, eventually
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.common.pages.snapshot_files import FULL_NEEDED
+from runtime.node.rqlited import credentials, wal
+from runtime.node.rqlited.http import RqliteHttp
 from tests.launcher import (
     APP,
     POLL_INTERVAL,
@@ -38,6 +36,8 @@ from tests.launcher import (
     end_application,
     event,
 )
+from tests.node.history.bucket import backups
+from tests.node.history.bucket.backups import ROWS, eventually
 from tests.syscalls import Program, below, descriptor_of, failing
 from tests.waits import inspected, until, until_leader
 from torpor.cli.rpc import Rejected, Unreachable

@@ -13,7 +13,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.machine.directories import matching
+from runtime.common.machine.directories import matching
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
 from tests.launcher import APP, DEBUG, Node, cluster, event

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.pages import outer
-from runtime.pages.layout import PAGE
+from runtime.common.pages import outer
+from runtime.common.pages.layout import PAGE
 from tests.cluster.actions import answer, import_file
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
 from tests.waits import until_leader

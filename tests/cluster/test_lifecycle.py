@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.launcher import APP, DEBUG, ELSE, Node, action, cluster, event
 from tests.waits import inspected, listening, until_asleep
 

@@ -15,13 +15,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.history.comparison import compare
-from runtime.history.directory import History
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.pages.layout import PAGE, STATE_ROOT
-from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
-from runtime.rqlited import verification
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.pages.layout import PAGE, STATE_ROOT
+from runtime.common.pages.snapshot_files import newest_snapshot, snapshot_index
+from runtime.node.history.comparison import compare
+from runtime.node.history.directory import History
+from runtime.node.rqlited import verification
 from tests.cli.command import answer, torpor
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster_on_disks, event, single_node
 from tests.syscalls import failing

@@ -15,7 +15,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.cluster import formed, node_rpc
 from tests import balancer
 from tests.cli.command import torpor
 from tests.gateway.tls_world import Authority

@@ -16,7 +16,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.machine import cores
+from runtime.common.machine import cores
 from tests.bench import attacks
 from tests.bench.attacks import (
     CASES,

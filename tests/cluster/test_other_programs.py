@@ -15,15 +15,15 @@ import pytest
 import trio
 
 from protocol.wire.records import Origin, Position
-from runtime.history.directory import History
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.pages import outer
-from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
-from runtime.rqlited import contents
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.pages import outer
+from runtime.common.pages.snapshot_files import newest_snapshot, snapshot_index
+from runtime.node.history.directory import History
+from runtime.node.rqlited import contents
 from tests import other_programs
-from tests.history.bucket.backups import ROWS, eventually, settings, until_backed_up
 from tests.launcher import APP, Node, cluster, event
+from tests.node.history.bucket.backups import ROWS, eventually, settings, until_backed_up
 from tests.other_programs import PROGRAMS
 from tests.waits import until_all, until_asleep, until_leader
 

@@ -16,12 +16,12 @@ import httpx
 import pytest
 import trio
 
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.processes import stopped_threads
 from runtime.gateway.database.leases import RENEW_S
-from runtime.machine.processes import stopped_threads
-from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import messages_sent
-from tests.history.bucket.backups import eventually
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event
+from tests.node.history.bucket.backups import eventually
 from tests.waits import log_end, until_asleep, until_paused, until_rows
 
 pytestmark = pytest.mark.real

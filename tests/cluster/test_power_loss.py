@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.machine.directories import matching
-from runtime.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.common.machine.directories import matching
 from tests.harness import network
 from tests.launcher import WAIT_TIMEOUT, Node, cluster, cluster_on_disks, cut_power, power_on
 from tests.waits import until_asleep, until_leader

@@ -14,16 +14,16 @@ import psutil
 import pytest
 import trio
 
-from runtime.network import identity
-from runtime.rqlited import relay_server, tls
-from runtime.spawned.cluster import node_rpc
-from runtime.spawned.node import NodeDidNotStart, children
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import NodeDidNotStart, children
+from runtime.node.network import identity
+from runtime.node.rqlited import relay_server, tls
 from tests.cluster.actions import until_written, write_on
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import APP, Node, cluster, single_node
+from tests.node.rqlited.attacker import client
+from tests.node.rqlited.raft_messages import TIMEOUT_NOW
 from tests.ports import free_port
-from tests.rqlited.attacker import client
-from tests.rqlited.raft_messages import TIMEOUT_NOW
 from tests.waits import inspected, until_all, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]

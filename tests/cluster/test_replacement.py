@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import die, holdable, lose_disk, starts_held
 from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, event

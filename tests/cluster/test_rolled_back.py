@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned.cluster import formed
-from runtime.spawned.node import NodeDidNotStart
+from runtime.cli.spawned.cluster import formed
+from runtime.cli.spawned.node import NodeDidNotStart
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.fork_server import run_command
-from tests.history.bucket.backups import ROWS, fill, settings, sleep, until_backed_up
 from tests.launcher import DEBUG, WAIT_TIMEOUT, Node, action, cluster, single_node
+from tests.node.history.bucket.backups import ROWS, fill, settings, sleep, until_backed_up
 from tests.ports import free_port
 from tests.waits import until_down, until_rows
 

@@ -16,7 +16,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cluster.actions import import_file
 from tests.launcher import POLL_INTERVAL, Node, cluster, event, single_node
 from tests.syscalls import frozen

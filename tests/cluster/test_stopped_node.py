@@ -9,9 +9,9 @@ import psutil
 import pytest
 import trio
 
-from runtime.workers.process import UNRESPONSIVE_S
-from tests.history.bucket.backups import eventually
+from runtime.node.workers.process import UNRESPONSIVE_S
 from tests.launcher import WAIT_TIMEOUT, Node, event
+from tests.node.history.bucket.backups import eventually
 from tests.waits import until_paused, until_rows
 
 pytestmark = pytest.mark.real

@@ -15,25 +15,25 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from runtime.history import segment as segments
-from runtime.history.bucket.encryption import Secret
-from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Prefix
-from runtime.history.service import INCOMPLETE
-from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
-from runtime.network import identity
-from runtime.network.book import AddressBook
+from runtime.cli.spawned.node import write_settings
+from runtime.common.machine.directories import Directories, ReplicaFiles, write_atomic
+from runtime.common.operations.declaration import OPERATOR
+from runtime.common.pages import boltdb
+from runtime.common.settings.load import SAVED
+from runtime.node.history import segment as segments
+from runtime.node.history.bucket.encryption import Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.service import INCOMPLETE
+from runtime.node.network import identity
+from runtime.node.network.book import AddressBook
+from runtime.node.services.audit import AuditLog
 from runtime.node.store import Store
-from runtime.pages import boltdb
-from runtime.requests.operations import OPERATOR
-from runtime.services.audit import AuditLog
-from runtime.settings.load import SAVED
-from runtime.spawned.node import write_settings
 from tests.cli.command import torpor
-from tests.history.bucket.backups import fill, settings, sleep, until_backed_up
-from tests.history.places import ID, Cluster, cluster
 from tests.launcher import Node, event, single_node
-from tests.services.local_node import lone_node
+from tests.node.history.bucket.backups import fill, settings, sleep, until_backed_up
+from tests.node.history.places import ID, Cluster, cluster
+from tests.node.services.local_node import lone_node
 from tests.sync_trace import traced
 from torpor.cli import profiles
 from torpor.cli.main import main

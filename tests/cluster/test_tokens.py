@@ -14,7 +14,7 @@ import jwt
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.machine.directories import Directories
-from runtime.pages import outer
+from runtime.common.machine.directories import Directories
+from runtime.common.pages import outer
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.gateway.transaction import Transaction, failure_of

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.raft import client_context
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.raft import client_context
 from tests.cli.command import torpor
 from tests.cluster.actions import die, write_on
 from tests.launcher import DEBUG, POLL_INTERVAL, Line, Node, cluster, event, joining
-from tests.rqlited.raft_messages import TIMEOUT_NOW
+from tests.node.rqlited.raft_messages import TIMEOUT_NOW
 from tests.waits import inspected, members, until_asleep, until_leader, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]

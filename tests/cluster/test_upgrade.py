@@ -21,11 +21,11 @@ from attrs import define, field
 from protocol.wire import codec
 from protocol.wire.versions import NEWEST
 from runtime import __version__
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import Start, command, sections, write_settings
+from runtime.common.trust.key_ring import new_key
+from runtime.node.rqlited.binary import find_binary
 from runtime.node.store import FILE
-from runtime.rqlited.binary import find_binary
-from runtime.spawned.cluster import node_rpc
-from runtime.spawned.node import Start, command, sections, write_settings
-from runtime.trust.key_ring import new_key
 from tests.fork_server import fork
 from tests.formats import ROOT, next_release
 from tests.formats.next_release import PROTOCOL, RELEASE

@@ -19,9 +19,9 @@ from protocol.ids import Dot, incarnation_id
 from protocol.wire import codec
 from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Version
 from protocol.wire.rows import EpochPromise, ReplicaDirectory, Seen
-from runtime.machine.directories import Directories
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.directories import Directories
 from runtime.node.store import Store
-from runtime.spawned.cluster import node_rpc
 from tests.launcher import Node
 
 CONFIGS = Path(__file__).parents[2] / "configs" / "monitoring"

@@ -14,7 +14,7 @@ from typing import Final
 import trio
 from playwright.sync_api import expect, sync_playwright
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.console.console_world import program
 from tests.launcher import APP, cluster
 from tests.waits import until_asleep

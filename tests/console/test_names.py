@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.launcher import cluster
 from tests.waits import until_down, until_named
 from torpor.cli.rpc import Rejected

@@ -17,8 +17,8 @@ from attrs import frozen
 from playwright.sync_api import Browser, Page, expect
 
 from runtime import __version__
+from runtime.cli.spawned.cluster import node_rpc
 from runtime.gateway.api.console import FILES
-from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.console.browser import chromium, console, expect_column, press, tab_to, visit
 from tests.console.console_world import add_sleepers, until_metrics

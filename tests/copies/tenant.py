@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from attrs import define
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.copies.clients import KINDS, Copy, Proxy, proxy
 from tests.launcher import Node, blocking
 from tests.waits import until_asleep

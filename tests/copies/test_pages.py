@@ -16,11 +16,19 @@ from unittest.mock import patch
 
 import pytest
 
+from runtime.common.sql import batch, lexer
+from runtime.common.sql.messages import (
+    Outcome,
+    Part,
+    Progress,
+    Request,
+    SandboxJob,
+    Statement,
+    decode,
+)
 from runtime.sandbox.session import copies
 from runtime.sandbox.session.connection import Connection
-from runtime.sql import batch, lexer
-from runtime.sql.messages import Outcome, Part, Progress, Request, SandboxJob, Statement, decode
-from tests.pages.replica import Replica, Sandbox, replica_with_sandbox, request
+from tests.common.pages.replica import Replica, Sandbox, replica_with_sandbox, request
 
 SCHEMA = ("CREATE TABLE t (id INTEGER PRIMARY KEY, v)", "CREATE INDEX i ON t (v)")
 

@@ -14,8 +14,8 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.pages.protobuf import delimited, integer
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.pages.protobuf import delimited, integer
 from specs.examples.memory_copy import MemoryCopy
 from tests.cluster.actions import die
 from tests.copies.tenant import FEW_PAGES, NAME, ROWS, TABLE, TOTALS, Tenant, fill, tenant_at

@@ -42,10 +42,10 @@ EXAMPLES: Final = {
 """The sections about the programs in ``specs/examples``, by page."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
 """This page's commands need a bucket, and a cluster to lose, so
-``tests/history/bucket/test_real_nodes.py`` runs them."""
+``tests/node/history/bucket/test_real_nodes.py`` runs them."""
 EXTRACT_PAGE: Final = "specs/guide/extract.md"
 """This page's commands need a stopped node and a bucket, so
-``tests/history/bucket/test_extract.py`` runs them."""
+``tests/node/history/bucket/test_extract.py`` runs them."""
 MACHINES_PAGE: Final = "specs/guide/three-machines.md"
 """This page's commands need four machines, which ``tests/wheels/hosts.py`` provides."""
 

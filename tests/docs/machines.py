@@ -17,7 +17,7 @@ from typing import Final
 import trio
 from attrs import define, field
 
-from runtime.spawned.node import SpawnedNode
+from runtime.cli.spawned.node import SpawnedNode
 from tests.docs.blocks import ROOT, Block
 from tests.launcher import POLL_INTERVAL
 from tests.ports import free_port

@@ -13,8 +13,8 @@ import yaml
 
 from protocol import limits
 from protocol.replica.transitions import Subject
-from runtime.settings.load import load
-from runtime.spawned.node import write_settings
+from runtime.cli.spawned.node import write_settings
+from runtime.common.settings.load import load
 from sim.scenario import loader, play
 from tests.ablations.switches import replaced
 from tests.docs.blocks import ROOT, Block, blocks, files_in, settings_in_sentences

@@ -15,10 +15,10 @@ import pytest
 
 from protocol.wire import messages
 from runtime import __version__
-from runtime.requests.problems import TYPES, status_and_title, statuses
-from runtime.requests.registry import OPERATIONS
-from runtime.settings.load import fields_of
-from runtime.settings.sections import GatewaySettings
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.requests.problems import TYPES, status_and_title, statuses
+from runtime.common.settings.load import fields_of
+from runtime.common.settings.sections import GatewaySettings
 from specs import commands, shown
 from torpor import dbapi
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.spawned.cluster import formed
+from runtime.cli.spawned.cluster import formed
 from tests.docs.blocks import BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE, Block, blocks
 from tests.docs.machines import end, machines
 
@@ -31,7 +31,7 @@ docker run --init --platform linux/amd64 -p 127.0.0.1:8080:8080 -e TORPOR_KEY lo
 """
 NOT_HERE = {
     IN_DOCKER: "no engine runs here, so tests/wheels/test_wheels.py runs the image's commands",
-    STARTS: "tests/demo/test_demo.py runs the first, and CI the second",
+    STARTS: "tests/cli/demo/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
 ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE)

@@ -18,8 +18,8 @@ import httpx
 import mcp
 import pytest
 
+from runtime.cli.spawned.cluster import node_rpc
 from runtime.gateway.routing.sealed import FREQUENT_READS
-from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die, read_often
 from tests.docs.blocks import Block, blocks
 from tests.examples.project import Project, project

@@ -21,7 +21,7 @@ from typing import Final
 
 import trio
 
-from runtime.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.cluster import formed, node_rpc
 from tests.formats import ROOT
 from tests.harness import network
 from tests.launcher import APP, POLL_INTERVAL, Node, joining

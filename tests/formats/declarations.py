@@ -17,35 +17,34 @@ import msgspec
 
 from protocol.wire import codec
 from protocol.wire.versions import Since
+from runtime.common.pages import layout
+from runtime.common.sql import messages
 from runtime.gateway.api.hrana import stream
-from runtime.network import direct, gossip, rpc
-from runtime.pages import layout
-from runtime.sql import messages
+from runtime.node.network import direct, gossip, rpc
 from tests.formats import ROOT
 
 LOCAL: Final = (
-    "runtime.admin.metrics",
-    "runtime.requests.calls",
-    "runtime.channel",
     "runtime.cli",
     "runtime.client",
-    "runtime.confinement",
-    "runtime.demo",
+    "runtime.common.channel",
+    "runtime.common.confinement",
+    "runtime.common.operations",
+    "runtime.common.pages.log_check",
+    "runtime.common.requests.calls",
+    "runtime.common.requests.problems",
+    "runtime.common.settings",
+    "runtime.common.sql",
+    "runtime.common.trust",
     "runtime.gateway",
-    "runtime.pages.log_check",
-    "runtime.requests.problems",
-    "runtime.rqlited",
+    "runtime.node.rqlited",
+    "runtime.node.workers",
     "runtime.sandbox",
-    "runtime.settings",
-    "runtime.sql",
-    "runtime.trust",
-    "runtime.workers",
 )
-"""The structs of these modules stay within the processes of one node, or belong to other programs.
-So do the declarations of operations, unless another format contains one."""
+"""The structs of these modules stay within the processes of one node, or belong to other programs,
+unless another format contains one."""
 SHARED: Final = (
-    "runtime.sql.work",
-    "runtime.sql.sets",
+    "runtime.common.sql.work",
+    "runtime.common.sql.sets",
 )
 """Exceptions: these travel between gateways, or are stored."""
 _STORED: Final = (messages.Outcome, stream.Saved)
@@ -108,7 +107,7 @@ def _options(kind: Any) -> list[str]:
 def _modules() -> Iterator[tuple[types.ModuleType, str]]:
     for path in sorted((ROOT / "runtime").rglob("*.py")):
         name, text = ".".join(path.relative_to(ROOT).with_suffix("").parts), path.read_text("utf-8")
-        local = name.endswith(".operations") or (name.startswith(LOCAL) and name not in SHARED)
+        local = name.startswith(LOCAL) and name not in SHARED
         if not local and ("Struct" in text or "PeerQuery(" in text):
             yield importlib.import_module(name), text
 

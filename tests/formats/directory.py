@@ -12,9 +12,9 @@ from typing import Final
 
 import trio
 
-from runtime.history import commands, segment
-from runtime.spawned.cluster import node_rpc
-from runtime.spawned.node import SpawnedNode, sections, spawned, write_settings
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import SpawnedNode, sections, spawned, write_settings
+from runtime.node.history import commands, segment
 from torpor import AsyncClient
 
 ARCHIVE: Final = "node.tar.gz"

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.formats import cluster, releases
 from tests.formats.cluster import INSERT, VALUES
 from tests.launcher import APP

@@ -15,7 +15,7 @@ import trio
 
 from protocol.wire import codec, structure
 from protocol.wire.versions import NEWEST, OLDEST, Versions, upgrades_offline
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.formats import ROOT, directory, fixtures, next_release, releases
 from tests.formats.directory import APP, BOOKMARK, ROWS, SELECT
 from torpor import AsyncClient

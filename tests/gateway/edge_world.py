@@ -17,12 +17,12 @@ from typing import Any
 import uvloop
 from attrs import define
 
+from runtime.common.requests.calls import Caller
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
-from runtime.requests.calls import Caller
 
 
 class Loop(uvloop.Loop):

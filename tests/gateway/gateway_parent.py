@@ -14,9 +14,9 @@ import structlog
 import trio
 
 from protocol.workers import DatabaseRequest, WorkerJoined
-from runtime.channel.frames import Answer, FromWorker, Gate
-from runtime.channel.worker_config import WorkerConfig
-from runtime.workers.workers import GatewayHost
+from runtime.common.channel.frames import Answer, FromWorker, Gate
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.node.workers.workers import GatewayHost
 
 
 async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> None:

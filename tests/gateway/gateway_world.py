@@ -43,7 +43,8 @@ from protocol.workers import (
     WorkerJoined,
     WorkerLeft,
 )
-from runtime.channel.frames import (
+from runtime.cli.spawned.node import children
+from runtime.common.channel.frames import (
     Answer,
     Audited,
     FromWorker,
@@ -56,7 +57,11 @@ from runtime.channel.frames import (
     SealedReplica,
     worker_of,
 )
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.requests.calls import public_path
+from runtime.common.trust.credentials import TokenKey
+from runtime.common.trust.key_ring import new_key
 from runtime.gateway.api.endpoint import Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
@@ -65,18 +70,13 @@ from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
-from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.network.certificates import Certificate
-from runtime.requests.calls import public_path
-from runtime.rqlited import bootstrap
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import StartSpec
-from runtime.spawned.node import children
-from runtime.trust.credentials import TokenKey
-from runtime.trust.key_ring import new_key
-from runtime.workers.bind import bound, reached_at
-from runtime.workers.public_tls import PublicTls
-from runtime.workers.workers import GatewayHost
+from runtime.node.network.certificates import Certificate
+from runtime.node.rqlited import bootstrap
+from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.preparation import StartSpec
+from runtime.node.workers.bind import bound, reached_at
+from runtime.node.workers.public_tls import PublicTls
+from runtime.node.workers.workers import GatewayHost
 from tests.ports import free_port
 
 SLOW = (
@@ -245,7 +245,7 @@ class FakeEngine:
 
     def managed(self, frame: Operate | Audited) -> None:
         """Respond to a management operation. This engine has no history, so it rejects all but
-        imports and drops. tests/migrations/test_undo.py tests history on real nodes."""
+        imports and drops. tests/node/migrations/test_undo.py tests history on real nodes."""
         assert self.host is not None
         if isinstance(frame, Operate):
             self.frames.append(frame)

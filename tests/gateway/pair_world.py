@@ -11,11 +11,11 @@ from pathlib import Path
 from attrs import frozen
 
 from protocol.workers import Hop, TrustGateways
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.sql import work as messages
+from runtime.common.sql.messages import Request, Statement
 from runtime.gateway.routing import link
-from runtime.network.certificates import Certificate, provide
-from runtime.requests.calls import Call, Caller
-from runtime.sql import work as messages
-from runtime.sql.messages import Request, Statement
+from runtime.node.network.certificates import Certificate, provide
 from tests.gateway.gateway_world import World, gateway
 from tests.ports import free_port
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import attrs
 
-from runtime.channel.frames import SealedReplica
-from runtime.machine.file_stat import FileStat
+from runtime.common.channel.frames import SealedReplica
+from runtime.common.machine.file_stat import FileStat
+from tests.common.pages.replica import stored
 from tests.gateway.gateway_world import Problem
-from tests.pages.replica import stored
 
 ASLEEP = Problem("wake-timeout", "it would have been woken")
 """The error of a query that takes the normal path."""

@@ -18,15 +18,15 @@ import trio
 import uvloop
 
 from protocol.workers import LeaseGranted
-from runtime.channel.frames import Gate
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import Gate
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.trust.key_ring import new_key
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.trust.key_ring import new_key
 from tests.gateway.edge_world import answer
 from tests.gateway.gateway_world import databases, rqliteds
 

@@ -18,8 +18,8 @@ from typing import NoReturn
 
 import trio
 
-from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned.node import until_interrupted
+from runtime.cli.spawned.node import until_interrupted
+from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 from tests.harness.chaos.checker import CheckerMissing, build
 from tests.harness.chaos.workload import Run
 from tests.harness.journal import Journal

@@ -23,11 +23,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from runtime.history.segment import parse_all
-from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.pages import boltdb
+from runtime.common.pages.snapshot_files import snapshot_index
+from runtime.node.history.segment import parse_all
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.pages import boltdb
-from runtime.pages.snapshot_files import snapshot_index
 
 
 class DiskLimits:

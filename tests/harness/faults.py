@@ -20,8 +20,8 @@ from typing import Final, Literal, TypeAlias
 import psutil
 import trio
 
-from runtime.pages.layout import PAGE, STORED
-from runtime.rqlited import relay_server
+from runtime.common.pages.layout import PAGE, STORED
+from runtime.node.rqlited import relay_server
 from tests import launcher, syscalls
 from tests.harness import network
 from tests.harness.disks import Disk

@@ -18,7 +18,7 @@ import psutil
 import trio
 from attrs import define, field
 
-from runtime.spawned.node import NodeDidNotStart, children
+from runtime.cli.spawned.node import NodeDidNotStart, children
 from tests.clocks import WallClocks, wall_clocks
 from tests.harness import network
 from tests.harness.disks import Disk, disk, unsuitable

@@ -33,7 +33,7 @@ from typing import Final
 import psutil
 import trio
 
-from runtime.rqlited import relay_server
+from runtime.node.rqlited import relay_server
 from tests.harness.chaos.clients import Gateways
 from tests.harness.chaos.healing import TIMEOUT, extract, fully_replicated, is_backed_up
 from tests.harness.chaos.schedule import Fault, Injector, random_kind, transient

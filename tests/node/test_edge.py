@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.confinement import landlock
-from runtime.machine.directories import Directories
-from runtime.rqlited import credentials
+from runtime.common.confinement import landlock
+from runtime.common.machine.directories import Directories
+from runtime.node.rqlited import credentials
 from tests.cli.command import answer, torpor
 from tests.gateway.tls_world import Authority
 from tests.launcher import DEBUG, Node, event, single_node
 from tests.node.command import node
-from tests.rqlited.rqlited_world import confinement_status
+from tests.node.rqlited.rqlited_world import confinement_status
 from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real

@@ -11,11 +11,11 @@ import pytest
 import trio
 
 from protocol import effects, inputs
-from runtime.machine.directories import Directories
-from runtime.machine.ports import Ports
+from runtime.common.machine.directories import Directories
+from runtime.common.machine.ports import Ports
 from runtime.node.execute import Executor
+from tests.node.rqlited.rqlited_world import world
 from tests.ports import port_block
-from tests.rqlited.rqlited_world import world
 
 pytestmark = pytest.mark.real
 

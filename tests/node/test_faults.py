@@ -13,7 +13,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from runtime.rqlited.binary import VARIABLE, find_binary
+from runtime.node.rqlited.binary import VARIABLE, find_binary
 from tests.launcher import DEBUG, Node, event, outcome, single_node
 from tests.waits import inspected, until_asleep
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from runtime.spawned.node import command
+from runtime.cli.spawned.node import command
 from tests.launcher import single_node
 
 ARENA_BYTES = 64 << 20

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.history.leftovers import FILES, Kept, over_limit
+from runtime.node.history.leftovers import FILES, Kept, over_limit
 
 MIB = 1 << 20
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.settings.load import load
-from runtime.workers.settings import worker_config
+from runtime.common.settings.load import load
+from runtime.node.workers.settings import worker_config
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
 from tests.launcher import APP, ELSE, POLL_INTERVAL, single_node

@@ -22,10 +22,10 @@ from protocol.inputs import Boot, DatabaseRequest, Input, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire import codec
-from runtime.machine import threads
-from runtime.network import identity
+from runtime.common.machine import threads
 from runtime.node import recorder as recorder_module
 from runtime.node.driver import Driver, EngineFailed
+from runtime.node.network import identity
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from tests.launcher import DEBUG, action, event, single_node

@@ -25,14 +25,14 @@ from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
 from protocol.wire.versions import NEWEST, ClusterVersion, Versions
-from runtime.network import certificates
-from runtime.network.identity import DIRECTORY, KEY, SECRET
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.node import command, sections, spawned, write_settings
 from runtime.node import version_file
 from runtime.node.command import main
+from runtime.node.network import certificates
+from runtime.node.network.identity import DIRECTORY, KEY, SECRET
+from runtime.node.rqlited.binary import VARIABLE, find_binary
 from runtime.node.store import FILE, Store, check_owner, user_name
-from runtime.rqlited.binary import VARIABLE, find_binary
-from runtime.spawned.cluster import formed, node_rpc
-from runtime.spawned.node import command, sections, spawned, write_settings
 from tests import formats
 from tests.formats import directory
 from tests.harness.network import unshare

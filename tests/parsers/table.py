@@ -22,25 +22,13 @@ import zstandard
 
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
-from runtime.gateway.api import bodies, endpoint, statements
-from runtime.gateway.api.hrana import http, messages, stream
-from runtime.gateway.api.hrana import socket as hrana_socket
-from runtime.gateway.callers import authentication
-from runtime.gateway.routing import sessions
-from runtime.history import commands, segment
-from runtime.history.bucket import encryption, prefix
-from runtime.history.bucket.catalog import Catalog
-from runtime.history.bucket.objects import Stored
-from runtime.history.errors import Damaged
-from runtime.machine import memory_files
-from runtime.network.cluster_ca import ClusterCa, ca_key
-from runtime.network.join.server import JoinServer
-from runtime.pages.layout import PAGE, AppliedMigration
-from runtime.pages.protobuf import delimited
-from runtime.requests.problems import ApiError
-from runtime.requests.registry import OPERATIONS
-from runtime.sql import batch, outcomes
-from runtime.sql.messages import (
+from runtime.common.machine import memory_files
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.pages.layout import PAGE, AppliedMigration
+from runtime.common.pages.protobuf import delimited
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import batch, outcomes
+from runtime.common.sql.messages import (
     ChangeSet,
     Failure,
     Outcome,
@@ -52,9 +40,21 @@ from runtime.sql.messages import (
     decode,
     encode,
 )
-from runtime.sql.normalization import normalized
-from runtime.trust.credentials import TokenKey
-from runtime.trust.tokens import Tokens, UnknownSecret
+from runtime.common.sql.normalization import normalized
+from runtime.common.trust.credentials import TokenKey
+from runtime.common.trust.tokens import Tokens, UnknownSecret
+from runtime.gateway.api import bodies, endpoint, statements
+from runtime.gateway.api.hrana import http, messages, stream
+from runtime.gateway.api.hrana import socket as hrana_socket
+from runtime.gateway.callers import authentication
+from runtime.gateway.routing import sessions
+from runtime.node.history import commands, segment
+from runtime.node.history.bucket import encryption, prefix
+from runtime.node.history.bucket.catalog import Catalog
+from runtime.node.history.bucket.objects import Stored
+from runtime.node.history.errors import Damaged
+from runtime.node.network.cluster_ca import ClusterCa, ca_key
+from runtime.node.network.join.server import JoinServer
 from tests.formats import samples
 from tests.parsers.cost import Parser
 from tests.parsers.worker import Worker

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 import zstandard
 
+from runtime.common.pages.compression import decompress
+from runtime.common.pages.layout import PAGE
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import batch
+from runtime.common.sql.messages import STAGE_BYTES, WriterState, encode
 from runtime.gateway.api import bodies
 from runtime.gateway.callers import scheduler
-from runtime.pages.compression import decompress
-from runtime.pages.layout import PAGE
-from runtime.requests.problems import ApiError
-from runtime.sql import batch
-from runtime.sql.messages import STAGE_BYTES, WriterState, encode
 from tests.parsers.worker import Worker
 
 COMPRESS = {"zlib": zlib.compress, "gzip": gzip.compress, "zstd": zstandard.compress}

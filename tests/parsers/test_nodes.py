@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from runtime.sql.messages import Failure, decode, encode
+from runtime.common.sql.messages import Failure, decode, encode
+from tests.common.sql.database import Database
+from tests.common.sql.hrana import Failed, Stream, answers_of, stmt
 from tests.launcher import Node
-from tests.sql.database import Database
-from tests.sql.hrana import Failed, Stream, answers_of, stmt
 
 pytestmark = pytest.mark.real
 

@@ -13,7 +13,10 @@ from functools import partial
 from itertools import takewhile
 from typing import Any
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Failure, Outcome, Request, Result, State, encode
 from runtime.gateway.api import sessions
 from runtime.gateway.api.copies.proxy import Forwarded
 from runtime.gateway.api.endpoint import Bounds, Endpoint
@@ -23,9 +26,6 @@ from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.exchange import Exchange
-from runtime.requests.calls import Call, Caller
-from runtime.sql import lexer
-from runtime.sql.messages import Failure, Outcome, Request, Result, State, encode
 
 CONFIG = WorkerConfig({}, body_bytes=32 << 20, sql_bytes=1 << 20)
 """A worker's configuration with the default settings of a node."""

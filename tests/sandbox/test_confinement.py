@@ -24,23 +24,23 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.confinement import landlock, limits, seccomp
-from runtime.confinement.sql_limits import Limits
-from runtime.fleet.tasks import QUERY, Query
+from runtime.common.confinement import landlock, limits, seccomp
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import uploads
+from runtime.common.settings.sections import Settings
+from runtime.common.sql.messages import SandboxJob
+from runtime.common.sql.plans import Plan
+from runtime.common.tasks.fleet import QUERY, Query
+from runtime.common.tasks.migrations import REHEARSAL, Task
+from runtime.common.tasks.scans import F, Program, T
 from runtime.gateway.pool import files, processes
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
-from runtime.history.errors import ReplayFailed
-from runtime.history.replay import replay
-from runtime.machine import uploads
-from runtime.migrations.tasks import REHEARSAL, Task
 from runtime.node.assembly import confinement_problems
-from runtime.scans import scanner
-from runtime.scans.tasks import F, Program, T
-from runtime.settings.sections import Settings
-from runtime.sql.messages import SandboxJob
-from runtime.sql.plans import Plan
-from runtime.workers.settings import worker_config
-from tests.pages.replica import request, rows_of, stored
+from runtime.node.history.errors import ReplayFailed
+from runtime.node.history.replay import replay
+from runtime.node.scans import scanner
+from runtime.node.workers.settings import worker_config
+from tests.common.pages.replica import request, rows_of, stored
 
 pytestmark = pytest.mark.slow
 
@@ -120,7 +120,7 @@ KINDS: dict[Start, tuple[str, ...]] = {
     run_query: (QUERY.module,),
     run_import: ("runtime.sandbox.files.import_build", "runtime.sandbox.files.import_wrap"),
     run_export: ("runtime.sandbox.files.export",),
-    run_replay: ("runtime.history.replay",),
+    run_replay: ("runtime.node.history.replay",),
 }
 """The programs that each function starts."""
 Takeover = Callable[..., set[str]]
@@ -212,7 +212,7 @@ def test_scan_sandbox_outlives_the_idle_threads_of_its_node(
 
 ENDLESS_REPLAY = """
 import itertools, pathlib, sys
-from runtime.history.replay import replay
+from runtime.node.history.replay import replay
 replay(pathlib.Path(sys.argv[1]), itertools.repeat(b"\\x08\\x02"))
 """
 
@@ -272,7 +272,7 @@ def test_every_program_that_confines_itself_is_attacked() -> None:
         and '__name__ == "__main__"' in file.read_text()
     }
     attacked = {program for programs in KINDS.values() for program in programs}
-    assert {name for name in callers if not name.startswith("runtime.rqlited.")} == attacked
+    assert {name for name in callers if not name.startswith("runtime.node.rqlited.")} == attacked
 
 
 @pytest.mark.parametrize(

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.importing import scripts
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
 from runtime.gateway.pool import files
-from runtime.requests.problems import ApiError
 from runtime.sandbox.files.dump import dump
-from runtime.sql import lexer
-from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
-from tests.sql.database import contents, plain
-from tests.sql.movies import MOVIES
+from tests.common.pages.replica import replica_with_sandbox, request, rows_of, stored
+from tests.common.sql.database import contents, plain
+from tests.common.sql.movies import MOVIES
 
 SCHEMA = (
     "PRAGMA user_version = 7",

@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from runtime.cli.importing import sources
+from runtime.common.machine import uploads
+from runtime.common.pages import convert, layout, outer
+from runtime.common.pages.convert import Metadata
+from runtime.common.pages.layout import PAGE, AppliedMigration
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.batch import Batch, Key
 from runtime.gateway.pool import files
-from runtime.machine import uploads
-from runtime.pages import convert, layout, outer
-from runtime.pages.convert import Metadata
-from runtime.pages.layout import PAGE, AppliedMigration
-from runtime.requests.problems import ApiError
 from runtime.sandbox.files.import_build import build
-from runtime.sql.batch import Batch, Key
-from tests.pages.replica import Replica, replica_with_sandbox, rows_of, stored
+from tests.common.pages.replica import Replica, replica_with_sandbox, rows_of, stored
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE)",

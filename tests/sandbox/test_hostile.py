@@ -20,9 +20,9 @@ import httpx
 import pytest
 import trio
 
-from runtime.machine.directories import matching
-from runtime.pages import convert, outer
-from runtime.requests.problems import TYPES
+from runtime.common.machine.directories import matching
+from runtime.common.pages import convert, outer
+from runtime.common.requests.problems import TYPES
 from runtime.sandbox.files.sqlite_file import connected
 from tests.gateway.gateway_world import (
     Rqlited,

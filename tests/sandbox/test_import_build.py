@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.importing.sources import digest
+from runtime.common.machine import uploads
+from runtime.common.pages import outer
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.pool import files
-from runtime.machine import uploads
-from runtime.pages import outer
-from runtime.requests.problems import ApiError
 from runtime.sandbox.files.export import export
 from runtime.sandbox.files.import_build import build, copy
 from runtime.sandbox.files.sqlite_file import connected

@@ -9,13 +9,13 @@ from pathlib import Path
 import apsw
 import pytest
 
+from runtime.common.sql.messages import Outcome, Reply, Request, SandboxJob, State
+from runtime.common.sql.plans import Migration, Plan
 from runtime.sandbox.session import connection
 from runtime.sandbox.session.page_cache import DEFAULT_KIB, PageCache
-from runtime.sql.messages import Outcome, Reply, Request, SandboxJob, State
-from runtime.sql.plans import Migration, Plan
-from tests.pages.replica import Sandbox, replica_with_sandbox, request, rows_of, stored
-from tests.pages.reports import LOOKUPS, PAGES, REPORT, TABLE, TOTAL
-from tests.sql import scripts
+from tests.common.pages.replica import Sandbox, replica_with_sandbox, request, rows_of, stored
+from tests.common.pages.reports import LOOKUPS, PAGES, REPORT, TABLE, TOTAL
+from tests.common.sql import scripts
 
 pytestmark = pytest.mark.slow
 

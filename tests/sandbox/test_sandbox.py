@@ -14,6 +14,7 @@ import trio
 from attrs import evolve
 from msgspec.structs import replace
 
+from tests.common.pages.replica import LIMITS, replica_with_sandbox, request, rows_of
 from tests.gateway.gateway_world import (
     ENDLESS,
     ONE_STEP,
@@ -24,7 +25,6 @@ from tests.gateway.gateway_world import (
     post,
 )
 from tests.gateway.sealed_world import sealed_copy
-from tests.pages.replica import LIMITS, replica_with_sandbox, request, rows_of
 
 pytestmark = pytest.mark.real
 

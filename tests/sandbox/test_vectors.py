@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
-from tests.sql.database import plain
-from tests.sql.movies import MOVIES
+from tests.common.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
+from tests.common.sql.database import plain
+from tests.common.sql.movies import MOVIES
 
 CONVERTERS = ("vector", "vector32", "vector64", "vector1bit", "vector8", "vector16", "vectorb16")
 LIBSQL: Any = libsql.connect(":memory:")

@@ -1,6 +1,6 @@
 """Checks that the model of rqlited gives the outcomes that each conformance script lists.
 
-``tests/rqlited/test_conformance.py`` plays the same scripts on real processes.
+``tests/node/rqlited/test_conformance.py`` plays the same scripts on real processes.
 """
 
 import pytest

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from protocol.config import Config
-from runtime.settings.load import load
+from runtime.common.settings.load import load
 from sim import timings
 from sim.__main__ import main
 from sim.plan import needs, trial

@@ -14,11 +14,11 @@ import attrs
 import trio
 
 from runtime.cli.extracting import sources
-from runtime.history.bucket.prefix import Prefix
-from runtime.history.directory import History, write_of
-from runtime.history.segment import Segment
-from runtime.pages import boltdb
-from tests.pages.replica import Sandbox, rows_of
+from runtime.common.pages import boltdb
+from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.directory import History, write_of
+from runtime.node.history.segment import Segment
+from tests.common.pages.replica import Sandbox, rows_of
 from tests.simulation.bucket import Client
 from tests.simulation.cluster import APP, Cluster, objects
 from tests.simulation.tenant import EVERYTHING, Rows, Tenant, rows_from

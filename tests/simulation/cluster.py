@@ -27,39 +27,39 @@ import trio
 import trio.testing
 
 from protocol.inputs import FollowerState, PeerConnected, Received
-from runtime.admin.monitor import Monitor
-from runtime.admin.rotation import Rotation
-from runtime.channel.frames import pack
+from runtime.common.channel.frames import pack
+from runtime.common.machine import clock, randomness, threads
+from runtime.common.machine.directories import Directories
+from runtime.common.settings.load import Settings, load
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.log import Log
 from runtime.gateway.main import Worker, WorkerPlatform
 from runtime.gateway.routing.siblings import Siblings
-from runtime.history.bucket.encryption import Secret
-from runtime.history.bucket.objects import Objects
-from runtime.history.handlers.rebuild import Placement, Successors
-from runtime.machine import clock, randomness, threads
-from runtime.machine.directories import Directories
-from runtime.network import identity
-from runtime.network.addresses import parse
-from runtime.network.keyring import Keyring
-from runtime.network.rpc import PeerRejected, PeerUnreachable
 from runtime.node import life
+from runtime.node.admin.monitor import Monitor
+from runtime.node.admin.rotation import Rotation
 from runtime.node.assembly import Parts, Platform, Prerequisites, assemble
 from runtime.node.execute import Halted
 from runtime.node.gray_failures import GrayFailures
+from runtime.node.history.bucket.encryption import Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.handlers.rebuild import Placement, Successors
 from runtime.node.monitors import Monitors
+from runtime.node.network import identity
+from runtime.node.network.addresses import parse
+from runtime.node.network.keyring import Keyring
+from runtime.node.network.rpc import PeerRejected, PeerUnreachable
+from runtime.node.rqlited import tls
+from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.confinement import ConfinementStatus
+from runtime.node.rqlited.http import Reply, RqliteError, RqliteHttp
+from runtime.node.rqlited.monitors.logs import LogMonitor
+from runtime.node.rqlited.outcomes import Reached
+from runtime.node.rqlited.running import Run
+from runtime.node.rqlited.supervisor import Supervisor
 from runtime.node.store import Store
-from runtime.rqlited import tls
-from runtime.rqlited.binary import Binary
-from runtime.rqlited.confinement import ConfinementStatus
-from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
-from runtime.rqlited.monitors.logs import LogMonitor
-from runtime.rqlited.outcomes import Reached
-from runtime.rqlited.running import Run
-from runtime.rqlited.supervisor import Supervisor
-from runtime.settings.load import Settings, load
-from runtime.workers.process import WorkerProcess
-from runtime.workers.workers import GatewayHost
+from runtime.node.workers.process import WorkerProcess
+from runtime.node.workers.workers import GatewayHost
 from tests.simulation import bucket
 from tests.simulation.rqlited import Failed, Group, Rqlited
 from tests.simulation.sandboxes import RehearsalSandbox, SqlSandbox, SqlSandboxes
@@ -78,7 +78,7 @@ _NOT_RUN = (Monitor, Rotation, Placement, Successors)
 _UNDATED_S = 600
 """New files are dated only before a longer jump. The runtime compares their ages with days."""
 _FOLLOWER_TIMEOUT_S = 1.25
-"""How long :func:`runtime.rqlited.raft.check_followers` waits for a member behind a partition."""
+"""How long :func:`runtime.node.rqlited.raft.check_followers` waits for a member behind a partition."""
 MACHINE = contextvars.ContextVar[str]("machine", default="")
 
 

@@ -24,14 +24,14 @@ import apsw
 import msgspec
 import trio
 
+from runtime.common.pages import boltdb
+from runtime.common.pages.boltdb import Entry
+from runtime.common.pages.protobuf import delimited, fields, integer
+from runtime.common.pages.snapshot_files import META, SNAPSHOTS, newest_snapshot, snapshot_end
+from runtime.common.sql import batch
 from runtime.gateway.database.responses import NOT_LEADER
-from runtime.history import commands
-from runtime.pages import boltdb
-from runtime.pages.boltdb import Entry
-from runtime.pages.protobuf import delimited, fields, integer
-from runtime.pages.snapshot_files import META, SNAPSHOTS, newest_snapshot, snapshot_end
-from runtime.rqlited.running import Run
-from runtime.sql import batch
+from runtime.node.history import commands
+from runtime.node.rqlited.running import Run
 from tests.simulation.scheduling import Endpoint, Process
 
 if TYPE_CHECKING:

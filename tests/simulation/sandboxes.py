@@ -11,15 +11,15 @@ from typing import Any
 import msgspec
 import trio
 
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.pages.wal_view import FilesReplaced
+from runtime.common.sql.messages import Reply, SandboxJob, decode, encode
+from runtime.common.tasks.migrations import Folder, Task
 from runtime.gateway.pool.processes import Processes
-from runtime.migrations.tasks import Folder, Task
-from runtime.pages.wal_view import FilesReplaced
+from runtime.node.scans.scanner import ScanSandbox
 from runtime.sandbox.migrations import rehearsal
 from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.session.runner import Runner
-from runtime.scans.scanner import ScanSandbox
-from runtime.sql.messages import Reply, SandboxJob, decode, encode
 
 
 class SqlSandbox:

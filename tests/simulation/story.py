@@ -22,9 +22,9 @@ import structlog
 import trio
 import trio.testing
 
-from runtime.history import replay
-from runtime.machine import clock
-from runtime.rqlited.supervisor import LONG_LOG
+from runtime.common.machine import clock
+from runtime.node.history import replay
+from runtime.node.rqlited.supervisor import LONG_LOG
 from tests.simulation.checks import DAY
 from tests.simulation.cluster import MACHINE, Cluster
 from tests.simulation.life import Life, Options

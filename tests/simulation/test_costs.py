@@ -18,10 +18,10 @@ import pytest
 
 from protocol.node import Node
 from protocol.wire.messages import HealthReport
-from runtime.history.retention import Retention
-from runtime.machine import threads
+from runtime.common.machine import threads
+from runtime.node.history.retention import Retention
+from runtime.node.rqlited.http import RqliteHttp
 from runtime.node.store import Store
-from runtime.rqlited.http import RqliteHttp
 from tests.simulation.cluster import Network, RaftSupervisor
 from tests.simulation.life import Options
 from tests.simulation.story import Story

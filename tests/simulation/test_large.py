@@ -1,7 +1,7 @@
 """A large database serves when its fork, restore or undrop succeeds, and a rollout does not leave
 it behind.
 
-Unless a test says otherwise, every database counts as large here. ``tests/history/test_large.py``
+Unless a test says otherwise, every database counts as large here. ``tests/node/history/test_large.py``
 has imports, and a database that really is large.
 """
 
@@ -16,16 +16,16 @@ import pytest
 import trio
 
 from protocol.wire.records import Origin, Position
-from runtime.history import prebuilds
-from runtime.history.handlers.serving import Serving
-from runtime.history.prebuilds import Prebuilds
-from runtime.history.service import Histories
-from runtime.machine.reserve import DiskReserve
-from runtime.migrations import tasks
-from runtime.migrations.rollouts import Rollouts
-from runtime.network.rpc import PeerRejected
-from runtime.requests.operations import OPERATOR
-from runtime.services.service import Request
+from runtime.common.machine.reserve import DiskReserve
+from runtime.common.operations.declaration import OPERATOR
+from runtime.common.tasks import migrations as tasks
+from runtime.node.history import prebuilds
+from runtime.node.history.handlers.serving import Serving
+from runtime.node.history.prebuilds import Prebuilds
+from runtime.node.history.service import Histories
+from runtime.node.migrations.rollouts import Rollouts
+from runtime.node.network.rpc import PeerRejected
+from runtime.node.services.service import Request
 from tests.simulation.cluster import MACHINE, Machine
 from tests.simulation.life import Life, Options
 from tests.simulation.rqlited import Rqlited

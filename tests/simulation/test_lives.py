@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from runtime.gateway.database.leases import Leases
-from runtime.history import directory
+from runtime.node.history import directory
 from tests.ablations.runtime import BUGS
 from tests.simulation.search import Results, search
 from tests.simulation.story import play

@@ -31,25 +31,28 @@ MODULES = {
     "runtime/__init__.py": "",
     "runtime/client/torpor/__init__.py": "",
     "runtime/client/torpor/blocking.py": "",
+    "runtime/common/__init__.py": "",
     "runtime/gateway/__init__.py": "",
-    "runtime/gateway/api.py": 'import runtime.requests.calls\nSANDBOX = "runtime.sandbox.runner"',
+    "runtime/gateway/api.py": 'import runtime.common.requests.calls\nSANDBOX = "runtime.sandbox.runner"',
     "runtime/node/__init__.py": "",
     "runtime/node/__main__.py": "",
-    "runtime/requests/__init__.py": "",
-    "runtime/requests/calls.py": "",
+    "runtime/common/requests/__init__.py": "",
+    "runtime/common/requests/calls.py": "",
     "runtime/sandbox/__init__.py": "",
     "runtime/sandbox/runner.py": "",
-    "runtime/sql/lexer.py": "# the lexer",
+    "runtime/common/sql/lexer.py": "# the lexer",
     "tests/launcher.py": 'NODE = "runtime.node"',
     "tests/test_smoke.py": "",
     "tests/cluster/test_faults.py": "import tests.launcher",
     "tests/docs/test_pages.py": f'COMMAND = "runtime.node"\n{FAILS}',
     "tests/gateway/test_api.py": "import tests.gateway.world",
     "tests/gateway/world.py": "import runtime.gateway.api",
+    "tests/node/test_store.py": "",
+    "tests/node/history/test_segments.py": "",
     "tests/sim/test_corpus.py": FAILS,
     "tests/simulation/test_lives.py": "import runtime.gateway.api",
-    "tests/sql/conftest.py": "def client():\n    import torpor.blocking",
-    "tests/sql/test_sql.py": FAILS,
+    "tests/common/sql/conftest.py": "def client():\n    import torpor.blocking",
+    "tests/common/sql/test_sql.py": FAILS,
 }
 
 
@@ -110,27 +113,27 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ("file", "compute", "real"),
     [
         pytest.param(
-            "runtime/requests/calls.py",
+            "runtime/common/requests/calls.py",
             "gateway/test_api.py simulation/test_lives.py test_smoke.py",
             "gateway test_smoke.py",
             id="only direct importers count for real tests",
         ),
         pytest.param(
             "runtime/sandbox/runner.py",
-            "gateway/test_api.py simulation/test_lives.py sql test_smoke.py",
-            "gateway sql test_smoke.py",
+            "common/sql gateway/test_api.py simulation/test_lives.py test_smoke.py",
+            "common/sql gateway test_smoke.py",
             id="the program of a subprocess counts as imported",
         ),
         pytest.param(
             "runtime/node/__main__.py",
-            "docs/test_pages.py test_smoke.py",
-            "docs/test_pages.py test_smoke.py",
+            "docs/test_pages.py node/test_store.py test_smoke.py",
+            "docs/test_pages.py node/test_store.py test_smoke.py",
             id="so does a package that is run, except by the launcher",
         ),
         pytest.param(
             "runtime/client/torpor/blocking.py",
-            "sql test_smoke.py",
-            "sql test_smoke.py",
+            "common/sql test_smoke.py",
+            "common/sql test_smoke.py",
             id="a conftest stands for its folder",
         ),
         pytest.param(
@@ -140,8 +143,13 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             id="a helper has importers too",
         ),
         ("runtime/gateway/new.py", "gateway test_smoke.py", "gateway test_smoke.py"),
+        ("runtime/node/history/new.py", "node/history test_smoke.py", "node/history test_smoke.py"),
         ("configs/scenarios/drop/new.yaml", "sim test_smoke.py", "sim test_smoke.py"),
-        ("tests/sql/test_new.py", "sql/test_new.py test_smoke.py", "sql/test_new.py test_smoke.py"),
+        (
+            "tests/common/sql/test_new.py",
+            "common/sql/test_new.py test_smoke.py",
+            "common/sql/test_new.py test_smoke.py",
+        ),
         ("configs/lock/run.txt", "test_smoke.py", "test_smoke.py"),
         ("README.md", "docs", "docs"),
     ],
@@ -157,10 +165,10 @@ def test_the_commits_of_the_branch_count_and_later_ones_of_the_base_do_not() -> 
     write("sim/world.py")
     commit()
     git("switch", "--quiet", "--create", "feature", "HEAD~")
-    Path("runtime/sql/lexer.py").rename("runtime/gateway/lexer.py")
+    Path("runtime/common/sql/lexer.py").rename("runtime/gateway/lexer.py")
     shutil.rmtree("tests/docs")
     commit()
-    assert chosen("compute") == "gateway sql test_smoke.py"
+    assert chosen("compute") == "common/sql gateway test_smoke.py"
 
 
 def test_check_runs_no_test_if_nothing_has_changed() -> None:
@@ -180,7 +188,7 @@ def test_check_fails_for_an_unknown_base() -> None:
 
 @pytest.mark.parametrize(("tier", "passes"), [("quick", True), ("slow", False), ("real", False)])
 def test_check_has_the_outcome_of_the_chosen_tests(tier: str, passes: bool) -> None:
-    write("tests/sql/test_sql.py", f"def test_{tier}(): assert {passes}\n")
+    write("tests/common/sql/test_sql.py", f"def test_{tier}(): assert {passes}\n")
     done = make_check()
     assert ("1 passed" if passes else "1 failed") in done.stdout
     assert (done.returncode == 0) == passes

@@ -25,11 +25,11 @@ import pytest
 import yaml
 from attrs import define
 
-from runtime.network import identity
-from runtime.network.join import client as joining
-from runtime.network.join.client import NotJoined
-from runtime.network.join.tokens import Token
-from runtime.rqlited.binary import VARIABLE
+from runtime.node.network import identity
+from runtime.node.network.join import client as joining
+from runtime.node.network.join.client import NotJoined
+from runtime.node.network.join.tokens import Token
+from runtime.node.rqlited.binary import VARIABLE
 from tests.docs.blocks import MACHINES_PAGE, ROOT, blocks
 from tests.examples.project import GO, TOOLS
 from tests.harness.network import Cable, cable, switch

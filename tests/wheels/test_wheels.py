@@ -24,13 +24,13 @@ from typing import Any
 import pytest
 
 from runtime import __version__
-from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
-from runtime.spawned.node import sections
-from runtime.trust.key_ring import new_key
+from runtime.cli.spawned.node import sections
+from runtime.common.trust.key_ring import new_key
+from runtime.node.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
+from tests.cli.spawned.leftovers import REPOSITORY
 from tests.harness.network import unshare
-from tests.history.bucket.seaweed import seaweed
+from tests.node.history.bucket.seaweed import seaweed
 from tests.ports import free_port
-from tests.spawned.leftovers import REPOSITORY
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -196,7 +196,7 @@ def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client
     files, metadata = unpacked(wheels, "torpor")
     ours = sources(REPOSITORY, "protocol", "runtime", "sim")
     expected = {path for path in ours if not path.startswith("runtime/client/")}
-    assert set(files) == expected | ({f"runtime/rqlited/{BUNDLED}"} if HAS_PINNED else set())
+    assert set(files) == expected | ({f"runtime/node/rqlited/{BUNDLED}"} if HAS_PINNED else set())
     assert f"Requires-Dist: torpor-client=={__version__}\n" in metadata["METADATA"]
     assert "Requires-Dist: apsw==" in metadata["METADATA"]
 

@@ -18,18 +18,18 @@ import msgspec
 
 from runtime.cli.extracting import sources
 from runtime.cli.extracting.sources import Built, Failed, Source
+from runtime.common.machine import clock
+from runtime.common.machine.directories import make_directory, sync_directory
+from runtime.common.operations.declaration import Rejected
+from runtime.common.pages.outer import Damaged
+from runtime.common.requests.problems import ApiError
+from runtime.common.settings.kinds import InvalidValue, bucket_url
 from runtime.gateway.pool.files import exported
-from runtime.history.bucket import audit, backup
-from runtime.history.bucket.encryption import Secret
-from runtime.history.bucket.objects import Objects
-from runtime.history.errors import HistoryError
-from runtime.machine import clock
-from runtime.machine.directories import make_directory, sync_directory
+from runtime.node.history.bucket import audit, backup
+from runtime.node.history.bucket.encryption import Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.errors import HistoryError
 from runtime.node.version_file import WrongRelease
-from runtime.pages.outer import Damaged
-from runtime.requests.operations import Rejected
-from runtime.requests.problems import ApiError
-from runtime.settings.kinds import InvalidValue, bucket_url
 from torpor.cli.output import echo
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
@@ -112,7 +112,7 @@ def _moment(at: str | None) -> int | None:
     if at is None:
         return None
     # This module is imported only here, because it takes long to load.
-    from runtime.history.handlers.past import moment
+    from runtime.node.history.handlers.past import moment
 
     try:
         return moment(at, clock.wall_ns())

@@ -19,18 +19,18 @@ from attrs import Factory, evolve, frozen
 
 from protocol.wire import codec
 from protocol.wire.records import Origin, Position, Record, by_creation
-from runtime.history.bucket import backup
-from runtime.history.bucket.copying import Copier
-from runtime.history.bucket.prefix import Prefix
-from runtime.history.directory import History, last_entry, log_writes
-from runtime.history.errors import Gap
-from runtime.history.replay import replay
-from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.pages import outer
+from runtime.common.pages.snapshot_files import newest_snapshot, snapshot_index
+from runtime.common.pages.wal_view import FilesReplaced, ViewLost
 from runtime.node import store, version_file
-from runtime.pages import outer
-from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
-from runtime.pages.wal_view import FilesReplaced, ViewLost
-from runtime.rqlited.verification import may_be_torn
+from runtime.node.history.bucket import backup
+from runtime.node.history.bucket.copying import Copier
+from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.directory import History, last_entry, log_writes
+from runtime.node.history.errors import Gap
+from runtime.node.history.replay import replay
+from runtime.node.rqlited.verification import may_be_torn
 
 _ONE_REPLICA: Final = (
     "A replica may lack the last writes, a restore or a drop that the other replicas have. The end "

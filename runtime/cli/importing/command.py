@@ -19,10 +19,10 @@ from runtime.cli.importing import folders
 from runtime.cli.importing.download import Remote, is_url
 from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
-from runtime.pages.convert import read_trailer
-from runtime.rqlited.salvage import RAFT_LOG
+from runtime.common.pages.convert import read_trailer
+from runtime.common.sql.import_findings import Findings
+from runtime.node.rqlited.salvage import RAFT_LOG
 from runtime.sandbox.files.import_build import build, copy
-from runtime.sql.import_findings import Findings
 from torpor import Imported, TorporError
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Failed

@@ -13,8 +13,8 @@ from typing import Final
 
 from attrs import Factory, define
 
+from runtime.common.sql import lexer
 from runtime.sandbox.files.sqlite_file import Database
-from runtime.sql import lexer
 
 _NAME: Final = r"""(?:"[^"]*")+|(?:'[^']*')+|`[^`]*`|\[[^]]*]|[\w$]+"""
 INSERT: Final = re.compile(

@@ -18,11 +18,11 @@ import apsw.ext
 from attrs import Factory, define
 
 from runtime.cli.importing.conversions import INSERT, Conversions
-from runtime.requests.problems import ApiError
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
+from runtime.common.sql.import_findings import converted
 from runtime.sandbox.files import import_libsql
 from runtime.sandbox.files.sqlite_file import connected, count
-from runtime.sql import lexer
-from runtime.sql.import_findings import converted
 from torpor.cli.progress import progress
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")

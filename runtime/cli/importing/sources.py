@@ -21,18 +21,18 @@ from attrs import frozen
 
 from runtime.cli.importing import scripts
 from runtime.cli.importing.download import Remote
-from runtime.pages import outer
-from runtime.pages.convert import DamagedTrailer
-from runtime.pages.layout import is_outer_file
-from runtime.requests.problems import ApiError
-from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
+from runtime.common.pages import outer
+from runtime.common.pages.convert import DamagedTrailer
+from runtime.common.pages.layout import is_outer_file
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.lexer import quoted
+from runtime.node.rqlited.binary import RqlitedMissing, find_binary
+from runtime.node.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
 from runtime.sandbox.files.export import export
 from runtime.sandbox.files.import_build import DAMAGED_TRAILER
 from runtime.sandbox.files.import_check import check_whole
 from runtime.sandbox.files.import_libsql import normalised
 from runtime.sandbox.files.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
-from runtime.sql.lexer import quoted
 from torpor.cli.errors import Failed
 
 _RQLITES: Final = "db.sqlite"

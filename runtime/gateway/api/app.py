@@ -22,8 +22,16 @@ from msgspec.structs import replace
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
-from runtime.channel.frames import PROBE, Audited, Submit, Submitted
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import PROBE, Audited, Submit, Submitted
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
+from runtime.common.operations import declaration as operations
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.requests.calls import NO_APP, Call, Caller, checked, public_path
+from runtime.common.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_title
+from runtime.common.requests.shares import Shares
+from runtime.common.sql.messages import EXPIRE_KEYS, ExpireKeys, Request, Statement
+from runtime.common.sql.work import MIGRATE_ENDPOINT, Export, Migrate, Revert, RevertProgress, Work
 from runtime.gateway.api import bodies, console, platform
 from runtime.gateway.api.auditing import Auditor
 from runtime.gateway.api.copies.embedded import Embedded
@@ -52,14 +60,6 @@ from runtime.gateway.edge.exchange import (
     new_request_id,
 )
 from runtime.gateway.log import Log
-from runtime.machine import clock
-from runtime.requests import operations
-from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
-from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_title
-from runtime.requests.registry import OPERATIONS
-from runtime.requests.shares import Shares
-from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request, Statement
-from runtime.sql.work import MIGRATE_ENDPOINT, Export, Migrate, Revert, RevertProgress, Work
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")

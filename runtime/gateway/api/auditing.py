@@ -1,4 +1,4 @@
-"""Sends a worker's entries to its node's audit log (:mod:`runtime.services.audit`).
+"""Sends a worker's entries to its node's audit log (:mod:`runtime.node.services.audit`).
 
 Each change is sent at once. Accesses to data and rejected credentials can come by the thousand, so
 they are bounded here, before they cost the node anything. Within one interval:
@@ -19,9 +19,9 @@ from typing import Final
 import msgspec
 from attrs import evolve
 
-from runtime.channel.frames import Audited, Who
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
+from runtime.common.channel.frames import Audited, Who
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
 
 INTERVAL_S: Final = 60.0
 DETAILED: Final = 100

@@ -15,9 +15,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from runtime.changes.operations import Preview
-from runtime.history.operations import Point
-from runtime.requests.operations import (
+from runtime.common.operations.changes import Preview
+from runtime.common.operations.declaration import (
     Argument,
     BigIntegers,
     Integer,
@@ -27,8 +26,9 @@ from runtime.requests.operations import (
     Text,
     Typed,
 )
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import Failure, State
+from runtime.common.operations.history import Point
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import Failure, State
 
 Arguments = list[Argument] | dict[str, Argument] | None
 """An array for ``?``, an object for ``:name``."""

@@ -13,8 +13,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.requests.problems import ApiError
 
 PREFIX: Final = "/console/"
 FILES: Final = Path(__file__).parents[2] / "console"

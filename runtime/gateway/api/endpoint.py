@@ -17,11 +17,11 @@ from attrs import field, frozen
 from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
+from runtime.common.machine import clock
+from runtime.common.requests.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
+from runtime.common.requests.problems import NODE, RETRY_AFTER, ApiError
+from runtime.common.requests.shares import Shares
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
-from runtime.machine import clock
-from runtime.requests.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
-from runtime.requests.problems import NODE, RETRY_AFTER, ApiError
-from runtime.requests.shares import Shares
 
 R = TypeVar("R", bound=ClientRequest)
 Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]
@@ -114,7 +114,8 @@ class Endpoint:
     example: Mapping[str, Any] = field(factory=dict[str, Any])
     """A body or parameters for ``/docs``. The examples work in the order of the endpoints."""
     access: str = ""
-    """For a management endpoint, its :attr:`runtime.requests.operations.Operation.access`."""
+    """For a management endpoint, its
+    :attr:`runtime.common.operations.declaration.Operation.access`."""
 
     def answer(self, exchange: Exchange) -> Awaitable[None]:
         """Read the request, run it, and send its response. Raises :class:`ApiError`."""

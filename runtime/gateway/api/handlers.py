@@ -14,8 +14,15 @@ import orjson
 from attrs import frozen
 from msgspec.structs import replace
 
-from runtime.admin.operations import DROP
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.admin import DROP
+from runtime.common.operations.declaration import OneDatabase
+from runtime.common.requests.calls import Access, Call, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Form, Outcome, Request, Statement, writes
+from runtime.common.sql.work import Ping, SetForeignKeys
+from runtime.common.trust.tokens import DROPPED, unauthorized
 from runtime.gateway.api import bodies, missing, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
@@ -24,13 +31,6 @@ from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.queues import Queues
-from runtime.requests.calls import Access, Call, checked
-from runtime.requests.operations import OneDatabase
-from runtime.requests.problems import ApiError
-from runtime.sql import lexer
-from runtime.sql.messages import Form, Outcome, Request, Statement, writes
-from runtime.sql.work import Ping, SetForeignKeys
-from runtime.trust.tokens import DROPPED, unauthorized
 
 _TABLES: Final = """
     SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))

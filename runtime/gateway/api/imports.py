@@ -26,16 +26,16 @@ import msgspec
 import orjson
 from attrs import evolve, frozen
 
+from runtime.common.machine import uploads
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import LOCAL, Operation
+from runtime.common.requests.calls import Call, Caller, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.import_findings import Findings
+from runtime.common.sql.messages import BEHIND
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.pool import files
-from runtime.history import operations
-from runtime.machine import uploads
-from runtime.requests.calls import Call, Caller, checked
-from runtime.requests.operations import LOCAL, Operation
-from runtime.requests.problems import ApiError
-from runtime.sql.import_findings import Findings
-from runtime.sql.messages import BEHIND
 
 _TRIES: Final = 3
 """How often the restore of an empty database is tried. It fails if the log has grown, which also

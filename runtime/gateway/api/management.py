@@ -1,4 +1,5 @@
-"""The endpoints of the operations that features declare (:mod:`runtime.requests.operations`).
+"""The endpoints of the operations that features declare
+(:mod:`runtime.common.operations.declaration`).
 
 The gateway validates a request and passes it to its node with the caller's identity. The node
 authorizes, runs and audits it, as it does a request on its control socket. So no request is
@@ -15,18 +16,18 @@ from weakref import WeakValueDictionary
 import msgspec
 import orjson
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.declaration import A, Named, Operation, Target
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.requests.calls import Call, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Report, Shares
+from runtime.common.trust.tokens import DROPPED, unauthorized
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
 from runtime.gateway.api.polls import Polls
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.queues import Queues
-from runtime.requests.calls import Call, checked
-from runtime.requests.operations import A, Named, Operation, Target
-from runtime.requests.problems import ApiError
-from runtime.requests.registry import OPERATIONS
-from runtime.requests.shares import Report, Shares
-from runtime.trust.tokens import DROPPED, unauthorized
 
 LONGEST_REST_S: Final = 0.25
 

@@ -11,17 +11,17 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from runtime.channel.frames import Served
-from runtime.channel.histogram import Histogram
-from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import Served
+from runtime.common.channel.histogram import Histogram
+from runtime.common.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call
+from runtime.common.requests.rates import Rates
+from runtime.common.requests.shares import Tenant
+from runtime.common.sql.messages import Statement
+from runtime.common.sql.normalization import UNKNOWN, normalized
+from runtime.common.sql.sets import SYSTEM_APP
 from runtime.gateway.log import Log
-from runtime.requests.calls import Call
-from runtime.requests.rates import Rates
-from runtime.requests.shares import Tenant
-from runtime.sql.messages import Statement
-from runtime.sql.normalization import UNKNOWN, normalized
-from runtime.sql.sets import SYSTEM_APP
 
 STATEMENTS_OF_DATABASE: Final = 64
 """The maximum number of distinct statements of one database in one report. Requests with further

@@ -28,13 +28,13 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from runtime.changes.operations import Preview
+from runtime.common.operations.changes import Preview
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Failure, Outcome, Request, Statement, Step, encode, writes
 from runtime.gateway.api.statements import COMMIT
 from runtime.gateway.routing.executor import Executor
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.sql import lexer
-from runtime.sql.messages import Failure, Outcome, Request, Statement, Step, encode, writes
 
 PENDING: Final = "pending~"
 """The token of a pending transaction begins with this."""

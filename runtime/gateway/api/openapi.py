@@ -13,10 +13,10 @@ from typing import Any, Final
 
 import orjson
 
+from runtime.common.requests.calls import Call, public_path
+from runtime.common.requests.problems import PREFIX, status_and_title, statuses
 from runtime.gateway.api.bodies import Named, Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
-from runtime.requests.calls import Call, public_path
-from runtime.requests.problems import PREFIX, status_and_title, statuses
 
 _REF: Final = "#/components/schemas/{name}"
 _SQLITE: Final = "application/vnd.sqlite3"

@@ -1,6 +1,6 @@
 """Provides the files for queries and exports with ``at``.
 
-The gateway's own node builds them (:mod:`runtime.history.handlers.past`). They need the scope
+The gateway's own node builds them (:mod:`runtime.node.history.handlers.past`). They need the scope
 ``admin``, because the past has deleted rows. The present of a hibernating database that has no
 sealed replica is read in the same way, and with any scope.
 """
@@ -16,14 +16,14 @@ from typing import BinaryIO, Final
 import msgspec
 from attrs import define, field
 
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import Named
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Tenant
 from runtime.gateway.api.management import Management
 from runtime.gateway.pool import files
 from runtime.gateway.pool.sandboxes import Source
-from runtime.history import operations
-from runtime.requests.calls import Call
-from runtime.requests.operations import Named
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Tenant
 
 KEPT_S: Final = 10.0
 """How long a worker keeps the file of a query with ``at``, for further queries of that position."""

@@ -19,7 +19,10 @@ from msgspec import Struct
 from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.history import CREATE_NEW, NOW
+from runtime.common.requests.calls import JSON, Call, Caller, checked
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Endpoint, Run, begin_call, error_headers, query_as_json
 from runtime.gateway.api.imports import NODE_ITSELF
@@ -27,9 +30,6 @@ from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.routing.queues import Queues
-from runtime.history.operations import CREATE_NEW, NOW
-from runtime.requests.calls import JSON, Call, Caller, checked
-from runtime.requests.problems import ApiError
 from torpor import units
 
 PREFIX: Final = "/v1/organizations/"

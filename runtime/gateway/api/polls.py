@@ -16,10 +16,10 @@ import orjson
 from attrs import define, field
 from msgspec.structs import replace
 
+from runtime.common.operations.declaration import Operation
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.routing.queues import Queues
-from runtime.requests.calls import Call
-from runtime.requests.operations import Operation
-from runtime.requests.problems import ApiError
 
 SWEEP_S: Final = 1.0
 

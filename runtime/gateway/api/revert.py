@@ -1,9 +1,10 @@
 """The endpoints of a revert, which undoes one request as an ordinary write.
 
 A revert runs in the worker that has its database's writer. That passes the log and past states from
-its own node (:mod:`runtime.changes.feed`) to a sandbox (:mod:`runtime.sandbox.session.revert`), so
-no rows travel between nodes. Other clients go on writing meanwhile. The write lock is taken only at
-the end, for the last few entries of the log and the write itself.
+its own node (:mod:`runtime.node.changes.feed`) to a sandbox
+(:mod:`runtime.sandbox.session.revert`), so no rows travel between nodes. Other clients go on
+writing meanwhile. The write lock is taken only at the end, for the last few entries of the log and
+the write itself.
 
 See ``specs/design/history.md#reverts``.
 """
@@ -18,18 +19,12 @@ from attrs import define, field
 from msgspec.structs import replace
 
 from protocol.wire.records import Position
-from runtime.changes import operations
-from runtime.changes.operations import LogPage, Reverted
-from runtime.gateway.api import bodies, statements
-from runtime.gateway.api.past import Past
-from runtime.gateway.database.gates import Permit
-from runtime.gateway.database.write_lock import effect_of, origin
-from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restarted, restrict
-from runtime.gateway.routing.router import Local, Router
-from runtime.requests.calls import Access, Call, checked
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql import lexer, reverts
-from runtime.sql.messages import (
+from runtime.common.operations import changes as operations
+from runtime.common.operations.changes import LogPage, Reverted
+from runtime.common.requests.calls import Access, Call, checked
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql import lexer, reverts
+from runtime.common.sql.messages import (
     Failure,
     Outcome,
     Reply,
@@ -39,7 +34,13 @@ from runtime.sql.messages import (
     Statement,
     WriterState,
 )
-from runtime.sql.work import Revert, RevertProgress
+from runtime.common.sql.work import Revert, RevertProgress
+from runtime.gateway.api import bodies, statements
+from runtime.gateway.api.past import Past
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.write_lock import effect_of, origin
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restarted, restrict
+from runtime.gateway.routing.router import Local, Router
 
 T = TypeVar("T")
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from runtime.changes.operations import Reverted
+from runtime.common.operations.changes import Reverted
+from runtime.common.requests.shares import Shares
 from runtime.gateway.api import bodies, sessions
 from runtime.gateway.api.endpoint import DATABASE, DIRECTORY, Bounds, Endpoint, File
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
 from runtime.gateway.api.tokens import TokenEndpoints
-from runtime.requests.shares import Shares
 
 PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = ("sql-error", "sql-refused", "limit-exceeded", "schema-behind")

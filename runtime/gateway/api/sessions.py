@@ -13,13 +13,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from runtime.common.requests.calls import Call, checked
+from runtime.common.requests.problems import RESULT_LIMITS, ApiError
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Outcome, Request, State, Statement, Step, verb_of, writes
 from runtime.gateway.api import bodies, missing, statements
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.routing.sessions import GONE
-from runtime.requests.calls import Call, checked
-from runtime.requests.problems import RESULT_LIMITS, ApiError
-from runtime.sql import lexer
-from runtime.sql.messages import Outcome, Request, State, Statement, Step, verb_of, writes
 
 _HOLDING: Final = lexer.CONTROL | {"create temp"}
 """After a statement with one of these verbs, a session may hold a transaction or a temporary

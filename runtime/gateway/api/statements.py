@@ -10,15 +10,15 @@ from typing import Any, Final
 
 import msgspec
 
-from runtime.channel.worker_config import WorkerConfig
-from runtime.confinement.sql_limits import PARAMETERS
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.confinement.sql_limits import PARAMETERS
+from runtime.common.operations.declaration import Argument, Typed
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.requests.calls import Call
-from runtime.requests.operations import Argument, Typed
-from runtime.requests.problems import ApiError
-from runtime.sql import lexer
-from runtime.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 
 BEGIN: Final = Statement("BEGIN", "begin")
 COMMIT: Final = Statement("COMMIT", "commit")

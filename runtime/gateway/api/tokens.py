@@ -1,7 +1,7 @@
 """The endpoints that issue and revoke the tokens of one database (R90).
 
 A token is signed, not stored, so issuing one sends no message to another node. Neither call wakes
-its database. :mod:`runtime.trust.tokens` has the format, and
+its database. :mod:`runtime.common.trust.tokens` has the format, and
 :mod:`protocol.cluster.tokens` the revocation.
 """
 
@@ -13,14 +13,14 @@ import msgspec
 import orjson
 from attrs import frozen
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.trust.tokens import BY_TOKEN
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DIRECTORY, Bounds, Endpoint
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.routing.queues import Queues
-from runtime.requests.calls import Call, checked
-from runtime.requests.problems import ApiError
-from runtime.trust.tokens import BY_TOKEN
 from torpor import units
 
 LONGEST_S: Final = 100 * 365 * 86400.0

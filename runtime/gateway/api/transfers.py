@@ -13,17 +13,17 @@ from typing import BinaryIO, Final
 
 from attrs import define, field
 
+from runtime.common.requests.calls import Access, Call, checked
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.requests.shares import Shares
+from runtime.common.sql.messages import Request, Statement
+from runtime.common.sql.work import Export
 from runtime.gateway.api import bodies
 from runtime.gateway.api.past import Past
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.pool import files
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import SealedReader
-from runtime.requests.calls import Access, Call, checked
-from runtime.requests.problems import ApiError, Retry
-from runtime.requests.shares import Shares
-from runtime.sql.messages import Request, Statement
-from runtime.sql.work import Export
 
 _CHUNK: Final = 1 << 18
 

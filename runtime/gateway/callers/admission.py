@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from runtime.requests.calls import Ticket
-from runtime.requests.shares import Report, Shares, Tenant
+from runtime.common.requests.calls import Ticket
+from runtime.common.requests.shares import Report, Shares, Tenant
 
 BODIES: Final = 512 << 20
 """The most bytes that the large requests of a worker may have together."""

@@ -7,7 +7,7 @@
 - A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - That also holds for requests that have begun: their caller is checked again whenever it acts
-  (:attr:`runtime.requests.calls.Caller.check`).
+  (:attr:`runtime.common.requests.calls.Caller.check`).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.
 """
@@ -26,14 +26,14 @@ from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.workers import Described, Keys
-from runtime.channel.worker_config import WorkerConfig
-from runtime.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
-from runtime.requests.operations import LOCAL
-from runtime.requests.problems import ApiError
-from runtime.sql.sets import SYSTEM_APP
-from runtime.trust.credentials import TokenKey
-from runtime.trust.key_ring import KeyRing, digest_of, id_of, local_key
-from runtime.trust.tokens import (
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.declaration import LOCAL
+from runtime.common.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.sets import SYSTEM_APP
+from runtime.common.trust.credentials import TokenKey
+from runtime.common.trust.key_ring import KeyRing, digest_of, id_of, local_key
+from runtime.common.trust.tokens import (
     DROPPED,
     Tokens,
     UnknownSecret,

@@ -17,9 +17,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.requests.calls import Caller
-from runtime.requests.problems import ApiError
-from runtime.requests.rates import FairRate, Rates
+from runtime.common.requests.calls import Caller
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.rates import FairRate, Rates
 
 KEYS: Final = 10_000
 """Usage is tracked for this many keys."""

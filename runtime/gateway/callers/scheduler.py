@@ -29,10 +29,10 @@ from typing import Final, Literal
 from attrs import Factory, define
 
 from protocol import limits
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.requests.rates import Rates
-from runtime.requests.shares import Tenant
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.rates import Rates
+from runtime.common.requests.shares import Tenant
 
 ALONE_AFTER_S: Final = 2.0
 """An application is alone when no other has sent a request for this long."""

@@ -28,8 +28,8 @@ from attrs import define, field
 
 from protocol.wire.versions import OLDEST
 from protocol.workers import GateAck, LeaseWanted, Used
-from runtime.channel.frames import Echo, Gate, Hold, RqlitedInUse
-from runtime.channel.lag import Lag
+from runtime.common.channel.frames import Echo, Gate, Hold, RqlitedInUse
+from runtime.common.channel.lag import Lag
 from runtime.gateway.database.leases import Leases
 
 REPORT_S: Final = 1.0

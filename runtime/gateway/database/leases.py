@@ -20,8 +20,8 @@ from attrs import define, field
 
 from protocol import limits
 from protocol.workers import LeaseGranted, LeaseWanted
-from runtime.channel.lag import Lag
-from runtime.machine.clock import suspended
+from runtime.common.channel.lag import Lag
+from runtime.common.machine.clock import suspended
 from torpor.backoff import Backoff
 
 RENEW_S: Final = limits.READ_LEASE / limits.SECOND / 2

@@ -19,10 +19,10 @@ from typing import Final
 from cachetools import FIFOCache
 from msgspec import Struct
 
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, SandboxJob
 from runtime.gateway.pool.sandboxes import Sandboxes, Source, restrict
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, SandboxJob
 
 _GROUP_S: Final = 5.0
 """A sandbox that has not answered a group by then waits for a disk, or is stopped."""

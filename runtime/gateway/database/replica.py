@@ -31,7 +31,14 @@ from typing import Any, Final, TypeVar
 
 import orjson
 
-from runtime.channel.frames import Gate, RqlitedInUse
+from runtime.common.channel.frames import Gate, RqlitedInUse
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.common.pages import outer
+from runtime.common.pages.log_check import Comparison, LogCheck, Row, Unknown
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql import batch
+from runtime.common.sql.messages import Outcome, Reply, Request, WriterState
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.database.reads import Reads
 from runtime.gateway.database.responses import (
@@ -50,13 +57,6 @@ from runtime.gateway.database.upstream.connection import (
     TooLarge,
 )
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
-from runtime.machine.directories import ReplicaFiles
-from runtime.pages import outer
-from runtime.pages.log_check import Comparison, LogCheck, Row, Unknown
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql import batch
-from runtime.sql.messages import Outcome, Reply, Request, WriterState
 
 _LINGER_S: Final = 0.05
 """The node learns this long after the last response that rqlited is no longer needed. So a series
@@ -96,7 +96,8 @@ def not_leading() -> Retry:
 
 class Replica:
     """The local replica of one awake database. ``gate`` is the newest state of its gate that the
-    node has sent. ``report`` sends the node a :class:`runtime.channel.frames.ReplicaDamaged`."""
+    node has sent. ``report`` sends the node a
+    :class:`runtime.common.channel.frames.ReplicaDamaged`."""
 
     def __init__(
         self,

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import orjson
 
+from runtime.common.pages.protobuf import as_bytes, delimited, fields
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.database.upstream.connection import Response
-from runtime.pages.protobuf import as_bytes, delimited, fields
-from runtime.requests.problems import ApiError
 
 _NOT_APPLIED: Final = (
     "not leader",

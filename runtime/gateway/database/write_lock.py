@@ -38,20 +38,13 @@ import msgspec
 import orjson
 from attrs import define, frozen
 
-from runtime.gateway.database.gates import Gates, Permit
-from runtime.gateway.database.replica import Differs, Replica, not_leading
-from runtime.gateway.database.upstream.connection import Broken, NotSent, TooLarge
-from runtime.gateway.pool.budgets import REPEATED_WITHIN_S, unwanted
-from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, restrict, seconds_until
-from runtime.gateway.pool.stages import Stages
-from runtime.gateway.pool.storage import Storage, growth_of, only_deletes
-from runtime.machine import clock, randomness
-from runtime.pages.log_check import Row
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql import batch
-from runtime.sql.batch import Batch, Key, Sql
-from runtime.sql.messages import (
+from runtime.common.machine import clock, randomness
+from runtime.common.pages.log_check import Row
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql import batch
+from runtime.common.sql.batch import Batch, Key, Sql
+from runtime.common.sql.messages import (
     GROUP,
     ChangeSet,
     Effect,
@@ -65,7 +58,14 @@ from runtime.sql.messages import (
     WriterState,
     encode,
 )
-from runtime.sql.outcomes import OUTCOME_BYTES, stored
+from runtime.common.sql.outcomes import OUTCOME_BYTES, stored
+from runtime.gateway.database.gates import Gates, Permit
+from runtime.gateway.database.replica import Differs, Replica, not_leading
+from runtime.gateway.database.upstream.connection import Broken, NotSent, TooLarge
+from runtime.gateway.pool.budgets import REPEATED_WITHIN_S, unwanted
+from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, restrict, seconds_until
+from runtime.gateway.pool.stages import Stages
+from runtime.gateway.pool.storage import Storage, growth_of, only_deletes
 
 FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 """Failures that use up an idempotency key. After any other one the request may be tried again."""

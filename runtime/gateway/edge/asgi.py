@@ -13,8 +13,8 @@ from starlette.middleware.cors import CORSMiddleware
 from starlette.routing import Router
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.requests.problems import ApiError
 
 EXCHANGE: Final = "torpor.exchange"
 """The key of the :class:`Exchange` in a scope."""

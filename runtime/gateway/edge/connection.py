@@ -31,12 +31,12 @@ from typing import Final, cast
 
 import httptools
 
+from runtime.common.requests.calls import CLIENT_LEFT, ByName
+from runtime.common.requests.problems import PROBLEM, ApiError
 from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import Exchange, Handler, head_of, new_request_id
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
 from runtime.gateway.edge.websocket import MessageHandler, WebSocket
-from runtime.requests.calls import CLIENT_LEFT, ByName
-from runtime.requests.problems import PROBLEM, ApiError
 
 HEAD_BYTES: Final = 64 << 10
 HEADERS: Final = 100

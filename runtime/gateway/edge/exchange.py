@@ -16,12 +16,12 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
+from runtime.common.machine import randomness
+from runtime.common.requests.calls import JSON, ByName, Call, Caller, Ticket
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.callers.admission import Admission
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.parse_budget import InputBuffer
-from runtime.machine import randomness
-from runtime.requests.calls import JSON, ByName, Call, Caller, Ticket
-from runtime.requests.problems import ApiError
 
 Headers = tuple[tuple[bytes, bytes], ...]
 """The headers of a response. Their names are in lower case."""

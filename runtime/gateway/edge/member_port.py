@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Iterable
 from typing import Final, cast
 
+from runtime.common.trust.tls import fingerprint_of
 from runtime.gateway.edge.accepted import Accepted, Owner
 from runtime.gateway.routing.link import IDLE_S, Answer, IncomingLink
-from runtime.trust.tls import fingerprint_of
 
 KEEP_ALIVE_S: Final = 4 * IDLE_S
 """The other side closes an idle link long before this, unless its machine is down."""

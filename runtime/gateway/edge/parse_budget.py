@@ -12,7 +12,7 @@ import asyncio
 from collections import deque
 from typing import Final, Protocol
 
-from runtime.machine import clock
+from runtime.common.machine import clock
 
 BUDGET_S: Final = 0.002
 SLICE: Final = 1_024

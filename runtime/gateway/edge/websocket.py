@@ -19,11 +19,11 @@ from wsproto.connection import ConnectionState
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import ProtocolError
 
+from runtime.common.requests.calls import ByName
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import PIECE
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
-from runtime.requests.calls import ByName
-from runtime.requests.problems import ApiError
 
 _REASON_BYTES: Final = 120
 _COSTLY: Final = 16

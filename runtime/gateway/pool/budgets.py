@@ -28,12 +28,12 @@ from typing import Final
 
 from attrs import define
 
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import clock, cores
+from runtime.common.requests.calls import CLIENT_LEFT, Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Report, Shares, Tenant
 from runtime.gateway.pool.processes import Confined
-from runtime.machine import clock, cores
-from runtime.requests.calls import CLIENT_LEFT, Call
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Report, Shares, Tenant
 
 LONG_S: Final = 0.1
 """A statement that has run for this long is a long one. This is also the length of its turns."""

@@ -15,8 +15,8 @@ from typing import Final, Self, cast
 
 from attrs import define
 
-from runtime.confinement.framing import LENGTH, READY, STARTS_S, framed
-from runtime.confinement.spawning import BUFFER, spawn
+from runtime.common.confinement.framing import LENGTH, READY, STARTS_S, framed
+from runtime.common.confinement.spawning import BUFFER, spawn
 
 _ITS_FAULT: Final = frozenset(
     {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}

@@ -11,13 +11,13 @@ from typing import BinaryIO, Final
 
 import msgspec
 
-from runtime.confinement.framing import FINDINGS, TOO_LARGE
+from runtime.common.confinement.framing import FINDINGS, TOO_LARGE
+from runtime.common.machine.directories import TEMPORARY
+from runtime.common.machine.file_stat import FileStat
+from runtime.common.machine.uploads import INNER
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.import_findings import MAX_BYTES, Findings
 from runtime.gateway.pool.child import Child, Ended
-from runtime.machine.directories import TEMPORARY
-from runtime.machine.file_stat import FileStat
-from runtime.machine.uploads import INNER
-from runtime.requests.problems import ApiError
-from runtime.sql.import_findings import MAX_BYTES, Findings
 
 _IMPORT: Final = "runtime.sandbox.files.import_build"
 _WRAP: Final = "runtime.sandbox.files.import_wrap"
@@ -34,7 +34,7 @@ _DETAIL: Final = 65536
 
 async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Findings:
     """Build an outer file from the upload in ``place``, a directory of
-    :mod:`runtime.machine.uploads`. For the arguments and the result, see
+    :mod:`runtime.common.machine.uploads`. For the arguments and the result, see
     :func:`runtime.sandbox.files.import_build.copy`. Raises :class:`ApiError` and OSError."""
     arguments, copies = (str(place), str(max(1, max_bytes))), (place / INNER).parent
     copies.mkdir(mode=0o700)

@@ -20,11 +20,11 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.confinement.fork_server import ORDER
-from runtime.confinement.framing import STARTS_S
-from runtime.confinement.spawning import pair
+from runtime.common.confinement.fork_server import ORDER
+from runtime.common.confinement.framing import STARTS_S
+from runtime.common.confinement.spawning import pair
+from runtime.common.machine import processes
 from runtime.gateway.pool.child import Channel, Child, Ended
-from runtime.machine import processes
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""

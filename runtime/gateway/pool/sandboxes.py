@@ -18,16 +18,16 @@ import msgspec
 from attrs import define
 from msgspec.structs import replace
 
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import clock, cores
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.requests.shares import Report, Shares, Tenant
+from runtime.common.sql.messages import Reply, Request, SandboxJob, decode, encode
 from runtime.gateway.pool.budgets import Account, Budgets, unwanted
 from runtime.gateway.pool.child import Ended
 from runtime.gateway.pool.processes import Processes
 from runtime.gateway.pool.stages import Stages
-from runtime.machine import clock, cores
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.requests.shares import Report, Shares, Tenant
-from runtime.sql.messages import Reply, Request, SandboxJob, decode, encode
 
 GROUPS: Final = 32
 """How many sandboxes of a worker run groups of quick reads."""

@@ -11,15 +11,16 @@ import shutil
 import tempfile
 from typing import IO, Final
 
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.pages.layout import PAGE
+from runtime.common.pages.vfs import STEP
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.pool.storage import Storage
-from runtime.pages.layout import PAGE
-from runtime.pages.vfs import STEP
-from runtime.requests.problems import ApiError
 
 _DELETE_PART: Final = 16
 """``keep_free`` is twice the disk reserve, so this part of it is an eighth of the reserve. A delete
-may change that much in the reserve, and has to leave as much (:mod:`runtime.machine.reserve`)."""
+may change that much in the reserve, and has to leave as much
+(:mod:`runtime.common.machine.reserve`)."""
 _GROWTH_PART: Final = 4
 """A delete that takes pages has to leave half of the reserve. Otherwise one tenant's triggers could
 fill the room that the others need for their deletes."""

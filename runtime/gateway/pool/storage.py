@@ -11,11 +11,11 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
-from runtime.pages.layout import PAGE
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import ChangeSet, Effect, Failure
+from runtime.common.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
+from runtime.common.pages.layout import PAGE
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import ChangeSet, Effect, Failure
 
 _WHAT_TO_DO: Final = {
     ANYTHING: "delete rows or drop tables, and then write again",

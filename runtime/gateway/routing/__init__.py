@@ -8,7 +8,7 @@ finds the Raft leader and retries. There, :mod:`runtime.gateway.database` runs t
 - ``sessions`` keeps open transactions, and finds the worker that has one.
 - ``forwarding`` sends calls to other nodes, whose addresses ``routes`` caches. ``siblings`` sends
   them to other workers of this node. Both use a ``link``, for the messages of
-  :mod:`runtime.sql.work`.
+  :mod:`runtime.common.sql.work`.
 - ``schema_gate`` migrates a database that is behind its set, before a statement runs.
 - ``stalls`` detects a frozen rqlited, and ``suspicion`` reports a leader that seems to be lost.
 """

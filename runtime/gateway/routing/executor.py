@@ -20,7 +20,13 @@ from typing import Final
 from attrs import evolve, frozen
 from msgspec.structs import replace
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
+from runtime.common.requests.calls import Access, Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
+from runtime.common.sql.normalization import normalized
+from runtime.common.sql.work import Migrate, Ping, SetForeignKeys
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
 from runtime.gateway.routing.queues import Queues
@@ -28,12 +34,6 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
-from runtime.machine import clock
-from runtime.requests.calls import Access, Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
-from runtime.sql.normalization import normalized
-from runtime.sql.work import Migrate, Ping, SetForeignKeys
 
 _IF_LARGE: Final = (
     "; if it changes much data, run it in a session (/v1/database/session), where replication does "

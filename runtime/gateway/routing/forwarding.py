@@ -22,12 +22,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from protocol.workers import Hop
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.work import Work
+from runtime.common.trust.tls import fingerprint_of
 from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing.link import Abandoned, Link, interrupted
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.work import Work
-from runtime.trust.tls import fingerprint_of
 
 AVOID_S: Final = 15.0
 """How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,

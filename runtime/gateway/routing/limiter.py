@@ -5,7 +5,7 @@ for a further database is not: a write resumes three rqlited, and a read of a se
 round of messages and a new sandbox. So such a request first waits for a *slot*, which all requests
 of its database share. Until then it has cost nothing and changed nothing.
 
-The lag (:mod:`runtime.channel.lag`) decides how long a slot stays taken:
+The lag (:mod:`runtime.common.channel.lag`) decides how long a slot stays taken:
 
 - A slot expires when its request has taken longer than the lag explains. So long statements, slow
   disks and dead leaders keep nobody waiting on a machine that has CPU time.
@@ -25,11 +25,11 @@ from typing import Final
 from attrs import define, frozen
 
 from protocol import limits
-from runtime.channel.lag import ROUND_TRIPS, Lag
-from runtime.machine import cores
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Tenant
+from runtime.common.channel.lag import ROUND_TRIPS, Lag
+from runtime.common.machine import cores
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Tenant
 
 WRITES_PER_CORE: Final = 6
 SEALED_READS_PER_CORE: Final = 2

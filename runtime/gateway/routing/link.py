@@ -26,13 +26,13 @@ from typing import Any, Final, cast
 import msgspec
 from attrs import define
 
+from runtime.common.requests.calls import CLIENT_LEFT, Call, Sink, Ticket
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Tenant
+from runtime.common.sql import work as messages
+from runtime.common.sql.messages import Request, Step, encode
+from runtime.common.sql.work import Export, Problem, Work
 from runtime.gateway.database.upstream.connection import Broken, NotSent
-from runtime.requests.calls import CLIENT_LEFT, Call, Sink, Ticket
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Tenant
-from runtime.sql import work as messages
-from runtime.sql.messages import Request, Step, encode
-from runtime.sql.work import Export, Problem, Work
 
 PIECE: Final = 64 << 10
 """The most bytes of a message in one frame."""

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from attrs import define, evolve, field
 
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
-from runtime.channel.frames import (
+from runtime.common.channel.frames import (
     Abandoned,
     Answer,
     ListNames,
@@ -26,13 +26,13 @@ from runtime.channel.frames import (
     Request,
     request_of,
 )
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
+from runtime.common.operations.declaration import Operation
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import LOST_NODE, ApiError
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.routing.routes import Routes
-from runtime.machine import clock
-from runtime.requests.calls import Call
-from runtime.requests.operations import Operation
-from runtime.requests.problems import LOST_NODE, ApiError
 from torpor.backoff import Backoff
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard", "may-have-committed")

@@ -30,8 +30,13 @@ from attrs import define, evolve, frozen
 from cachetools import FIFOCache
 
 from protocol.workers import Hop, LeaderSuspected
-from runtime.channel.frames import Gate, ReplicaDamaged
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import Gate, ReplicaDamaged
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import NODE, ApiError, Retry
+from runtime.common.sql.messages import Outcome, Request
+from runtime.common.sql.work import Work
+from runtime.common.trust.tokens import DROPPED, unauthorized
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.database.replica import Replica, not_leading
 from runtime.gateway.database.upstream.client import Upstream
@@ -42,11 +47,6 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.routes import ROUTES, Routes
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.suspicion import Suspicion
-from runtime.requests.calls import Call
-from runtime.requests.problems import NODE, ApiError, Retry
-from runtime.sql.messages import Outcome, Request
-from runtime.sql.work import Work
-from runtime.trust.tokens import DROPPED, unauthorized
 
 DETOUR_AFTER_S: Final = 0.5
 RELAY_S: Final = 30.0

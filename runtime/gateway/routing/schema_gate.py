@@ -24,19 +24,19 @@ import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
-from runtime.channel.frames import MigrationSets
+from runtime.common.channel.frames import MigrationSets
+from runtime.common.operations.declaration import LOCAL
+from runtime.common.operations.migrations import FAILED, Fault, MigrationFailed
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import sets
+from runtime.common.sql.messages import BEHIND, Outcome, Request, Statement
+from runtime.common.sql.sets import MigrationSet
+from runtime.common.sql.work import Migrate, Migrated
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.pool.sandboxes import seconds_until
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.migrations.operations import FAILED, Fault, MigrationFailed
-from runtime.requests.calls import Call, Caller
-from runtime.requests.operations import LOCAL
-from runtime.requests.problems import ApiError
-from runtime.sql import sets
-from runtime.sql.messages import BEHIND, Outcome, Request, Statement
-from runtime.sql.sets import MigrationSet
-from runtime.sql.work import Migrate, Migrated
 
 LOADING_S: Final = 5.0
 """How long the calls of a new worker wait for the sets. Then they run without them."""

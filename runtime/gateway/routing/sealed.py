@@ -27,17 +27,17 @@ from attrs import define, field
 
 from protocol import limits
 from protocol.workers import ReadSealed, SealedAck, SealedReadServed
-from runtime.channel.frames import SealedReplica
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import SealedReplica
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine.file_stat import is_sealed
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.messages import Reply
 from runtime.gateway.database.gates import Gates
 from runtime.gateway.pool import files
 from runtime.gateway.pool.sandboxes import Source
 from runtime.gateway.routing.limiter import SEALED_READS_PER_CORE, Limiter
 from runtime.gateway.routing.routes import Routes
-from runtime.machine.file_stat import is_sealed
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import Reply
 
 NEWEST_S: Final = limits.CURRENT_LONGEST / limits.SECOND + 1
 """How long a query waits for the node's response, for which the node consults the other members.

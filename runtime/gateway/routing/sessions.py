@@ -23,23 +23,12 @@ import msgspec
 from attrs import define, evolve, field, frozen
 from cachetools import FIFOCache
 
-from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.database.gates import Permit
-from runtime.gateway.database.write_lock import (
-    ORIGIN_CHARACTERS,
-    ORIGIN_STATEMENTS,
-    Services,
-    effect_of,
-    origin,
-)
-from runtime.gateway.pool.sandboxes import Crashed, Sandbox, restarted, restrict
-from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.siblings import Siblings
-from runtime.machine import clock, randomness
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql import lexer
-from runtime.sql.messages import (
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock, randomness
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import (
     Failure,
     Outcome,
     Reply,
@@ -51,6 +40,17 @@ from runtime.sql.messages import (
     encode,
     writes,
 )
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.write_lock import (
+    ORIGIN_CHARACTERS,
+    ORIGIN_STATEMENTS,
+    Services,
+    effect_of,
+    origin,
+)
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, restarted, restrict
+from runtime.gateway.routing.router import Local, Router
+from runtime.gateway.routing.siblings import Siblings
 
 HOLDING_S: Final = 5.0
 IDLE_S: Final = 30.0

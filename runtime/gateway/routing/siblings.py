@@ -16,11 +16,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.work import Work
 from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing.link import Answer, IncomingLink, Link, interrupted
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.work import Work
 
 _CREDENTIALS: Final = struct.Struct("3i")
 _BACKLOG: Final = 4096

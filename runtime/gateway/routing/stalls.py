@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from runtime.channel.frames import Gate
+from runtime.common.channel.frames import Gate
 from runtime.gateway.database.gates import Gates
 from runtime.gateway.database.upstream.client import Upstream
 from runtime.gateway.database.upstream.connection import Broken, NotSent

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Final
 
 from protocol.workers import LeaderSuspected
-from runtime.channel.lag import Lag
+from runtime.common.channel.lag import Lag
 from runtime.gateway.database.gates import Permit
 
 SUSPECT_AFTER_S: Final = 0.1

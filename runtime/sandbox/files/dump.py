@@ -14,10 +14,10 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.files.sqlite_file import Database, stored_columns
 from runtime.sandbox.vectors import index
-from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted
 
 _DEFINITIONS: Final = """
     SELECT type, name, sql FROM sqlite_schema

@@ -11,10 +11,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from runtime.confinement import limits
-from runtime.confinement.framing import TOO_LARGE, send
-from runtime.pages import convert
-from runtime.pages.outer import Damaged, OuterFile, opened
+from runtime.common.confinement import limits
+from runtime.common.confinement.framing import TOO_LARGE, send
+from runtime.common.pages import convert
+from runtime.common.pages.outer import Damaged, OuterFile, opened
 from runtime.sandbox.files.dump import dump
 from runtime.sandbox.files.sqlite_file import connected, uri
 

@@ -21,11 +21,13 @@ from typing import Final
 import apsw
 import msgspec
 
-from runtime.confinement.framing import FINDINGS, send
-from runtime.machine.uploads import INNER, UPLOADED
-from runtime.pages import convert, outer
-from runtime.pages.layout import PAGE, is_outer_file
-from runtime.requests.problems import ApiError
+from runtime.common.confinement.framing import FINDINGS, send
+from runtime.common.machine.uploads import INNER, UPLOADED
+from runtime.common.pages import convert, outer
+from runtime.common.pages.layout import PAGE, is_outer_file
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.import_findings import Findings, converted
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.files import import_libsql, import_wrap
 from runtime.sandbox.files.import_check import LEFT_OUT, Definition, Kinds, check_whole, definitions
 from runtime.sandbox.files.import_verify import verify
@@ -39,8 +41,6 @@ from runtime.sandbox.files.sqlite_file import (
     stored_columns,
 )
 from runtime.sandbox.vectors import index as vector_index
-from runtime.sql.import_findings import Findings, converted
-from runtime.sql.lexer import literal, quoted
 
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
 _RELOAD: Final = "PRAGMA writable_schema = RESET"

@@ -17,10 +17,10 @@ from typing import Final
 import apsw
 from attrs import frozen
 
-from runtime.requests.problems import ApiError
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql import lexer
 from runtime.sandbox.files.sqlite_file import HEADER, MAGIC, Database, page_size
 from runtime.sandbox.functions import MODULES
-from runtime.sql import lexer
 
 _INTERNAL: Final = frozenset(
     {

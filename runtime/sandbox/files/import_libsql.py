@@ -17,9 +17,9 @@ from typing import Final
 
 import apsw
 
+from runtime.common.sql import lexer
 from runtime.sandbox.files.sqlite_file import connected, immutable
 from runtime.sandbox.vectors import index
-from runtime.sql import lexer
 
 VIOLATION: Final = (
     "the source has rows that violate this constraint, as libSQL's ALTER COLUMN can leave them; "

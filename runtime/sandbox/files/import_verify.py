@@ -17,12 +17,12 @@ from typing import Any, Final
 
 import apsw
 
+from runtime.common.sql import lexer
+from runtime.common.sql.import_findings import Findings
+from runtime.common.sql.lexer import quoted
 from runtime.sandbox.files.import_check import Definition, Kinds, module_of
 from runtime.sandbox.files.sqlite_file import STORED, Database, connected, generated_columns
 from runtime.sandbox.functions import FORBIDDEN_FUNCTIONS, QUERYABLE_MODULES
-from runtime.sql import lexer
-from runtime.sql.import_findings import Findings
-from runtime.sql.lexer import quoted
 
 _FULL_TEXT: Final = ("fts3", "fts4", "fts5")
 _READ_ONLY: Final = ("fts4aux", "fts5vocab")

@@ -12,10 +12,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from runtime.confinement import limits
-from runtime.confinement.framing import send
-from runtime.machine.uploads import BUILT, INNER, UPLOADED
-from runtime.pages import convert
+from runtime.common.confinement import limits
+from runtime.common.confinement.framing import send
+from runtime.common.machine.uploads import BUILT, INNER, UPLOADED
+from runtime.common.pages import convert
 
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5

@@ -13,8 +13,8 @@ from urllib.parse import quote
 
 import apsw
 
+from runtime.common.sql.lexer import ROWIDS, quoted
 from runtime.sandbox.functions import add_functions
-from runtime.sql.lexer import ROWIDS, quoted
 
 _FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI
 

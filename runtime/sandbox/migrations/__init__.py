@@ -1,4 +1,4 @@
-"""Reads, applies and rehearses migrations, for :mod:`runtime.migrations`.
+"""Reads, applies and rehearses migrations, for :mod:`runtime.node.migrations`.
 
 - ``standing`` decides which migrations a database has, by Torpor's record and by ``tool_tables``.
   ``migrator`` applies the others. Start with these.

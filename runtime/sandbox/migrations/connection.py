@@ -8,12 +8,12 @@ from typing import Any
 
 import msgspec
 
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Form, Statement
+from runtime.common.sql.plans import Plan
 from runtime.sandbox.migrations.migrator import Migrator
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.errors import Failed, NeedsLock
-from runtime.sql import lexer
-from runtime.sql.messages import Form, Statement
-from runtime.sql.plans import Plan
 
 
 class MigratingConnection(Connection):

@@ -24,8 +24,8 @@ import msgspec
 from attrs import frozen
 from msgspec.structs import replace
 
-from runtime.sql import lexer
-from runtime.sql.plans import Migration
+from runtime.common.sql import lexer
+from runtime.common.sql.plans import Migration
 
 _BREAKPOINT: Final = "--> statement-breakpoint"
 _JOURNAL: Final = "meta/_journal.json"

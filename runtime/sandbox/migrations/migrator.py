@@ -19,6 +19,9 @@ from typing import Any, Final
 import apsw
 from msgspec.structs import replace
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import quoted
+from runtime.common.sql.plans import Migration, Plan, numbered
 from runtime.sandbox.migrations import tool_tables
 from runtime.sandbox.migrations.standing import Schema, Standing, schema_of, standing_of
 from runtime.sandbox.session import pragmas
@@ -26,9 +29,6 @@ from runtime.sandbox.session.changed_rows import ChangedRows
 from runtime.sandbox.session.errors import Aborted, Failed, failed
 from runtime.sandbox.session.migration_record import MigrationRecord
 from runtime.sandbox.session.orphans import Orphans, abbreviated, key_expression
-from runtime.sql import lexer
-from runtime.sql.lexer import quoted
-from runtime.sql.plans import Migration, Plan, numbered
 
 _COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
 """How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""

@@ -14,9 +14,12 @@ from typing import Final
 
 import msgspec
 
-from runtime.confinement.framing import receive, send
-from runtime.confinement.sql_limits import Limits
-from runtime.migrations.tasks import Finding, Folder, Parsed, Task
+from runtime.common.confinement.framing import receive, send
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.sql.batch import STAGED_BYTES
+from runtime.common.sql.messages import encode
+from runtime.common.sql.plans import LARGEST, Plan
+from runtime.common.tasks.migrations import Finding, Folder, Parsed, Task
 from runtime.sandbox import scan as sandbox
 from runtime.sandbox.inner import cost
 from runtime.sandbox.migrations import folders
@@ -24,9 +27,6 @@ from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.migrations.migrator import Migrator
 from runtime.sandbox.migrations.standing import Schema, differences
 from runtime.sandbox.session.errors import Failed
-from runtime.sql.batch import STAGED_BYTES
-from runtime.sql.messages import encode
-from runtime.sql.plans import LARGEST, Plan
 
 _DRIFTS: Final = 5
 """The most differences that are listed for one database."""

@@ -14,11 +14,11 @@ from typing import Any, Final, Literal, NamedTuple
 
 from attrs import define, field, frozen
 
-from runtime.pages.layout import AppliedMigration
+from runtime.common.pages.layout import AppliedMigration
+from runtime.common.sql import lexer
+from runtime.common.sql.plans import NO_MIGRATION, Plan, repetition
 from runtime.sandbox.migrations import tool_tables
 from runtime.sandbox.session.migration_record import is_of
-from runtime.sql import lexer
-from runtime.sql.plans import NO_MIGRATION, Plan, repetition
 
 _DEFINITIONS: Final = (
     "SELECT type, name, tbl_name, sql, rootpage FROM main.sqlite_schema "

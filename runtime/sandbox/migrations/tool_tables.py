@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from attrs import frozen
 
-from runtime.sql import lexer
-from runtime.sql.plans import Migration, Plan
+from runtime.common.sql import lexer
+from runtime.common.sql.plans import Migration, Plan
 
 
 @frozen

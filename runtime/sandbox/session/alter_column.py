@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from attrs import frozen
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import literal, quoted, unquoted
 from runtime.sandbox.session.errors import Failed
-from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted, unquoted
 
 Query = Callable[[str, Sequence[Any]], list[tuple[Any, ...]]]
 

@@ -17,12 +17,28 @@ import msgspec
 import orjson
 from msgspec.structs import astuple
 
-from runtime.confinement.sql_limits import DEPTH, PARAMETERS, Limits
-from runtime.pages import layout, trail
-from runtime.pages.convert import reserve_bytes
-from runtime.pages.outer import Damaged, OuterFile
-from runtime.pages.vfs import File, Scratch, connect
-from runtime.pages.wal_view import ViewLost
+from runtime.common.confinement.sql_limits import DEPTH, PARAMETERS, Limits
+from runtime.common.pages import layout, trail
+from runtime.common.pages.convert import reserve_bytes
+from runtime.common.pages.outer import Damaged, OuterFile
+from runtime.common.pages.vfs import File, Scratch, connect
+from runtime.common.pages.wal_view import ViewLost
+from runtime.common.sql import lexer, reverts
+from runtime.common.sql.lexer import literal
+from runtime.common.sql.messages import (
+    BEHIND,
+    PRAGMA_CHARACTERS,
+    STAGE_BYTES,
+    ChangeSet,
+    Effect,
+    Failure,
+    Form,
+    Progress,
+    State,
+    Statement,
+    WriterState,
+    encode,
+)
 from runtime.sandbox.functions import FORBIDDEN_FUNCTIONS, QUERYABLE_MODULES, add_functions
 from runtime.sandbox.inner import InnerFile, cost
 from runtime.sandbox.session import copies, parameters, pragmas, row_limit
@@ -37,22 +53,6 @@ from runtime.sandbox.session.results import Cursor, Description, hrana_columns
 from runtime.sandbox.session.revert.steps import Revert
 from runtime.sandbox.session.tables import VECTOR_CHUNKS
 from runtime.sandbox.vectors import index as vector_index
-from runtime.sql import lexer, reverts
-from runtime.sql.lexer import literal
-from runtime.sql.messages import (
-    BEHIND,
-    PRAGMA_CHARACTERS,
-    STAGE_BYTES,
-    ChangeSet,
-    Effect,
-    Failure,
-    Form,
-    Progress,
-    State,
-    Statement,
-    WriterState,
-    encode,
-)
 
 T = TypeVar("T")
 
@@ -115,7 +115,7 @@ class Connection:
         """Like ``_before_effect``, for ``_limited``."""
         self._revert: Revert | None = None
         self.past_files: Sequence[int] = ()
-        """The files for the next :class:`runtime.sql.reverts.Compare`, which closes them."""
+        """The files for the next :class:`runtime.common.sql.reverts.Compare`, which closes them."""
         self._write_verbs: set[str] = set()
         """The verbs of the writes that have run under the present write lock."""
         self._has_vacuumed = False

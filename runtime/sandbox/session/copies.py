@@ -18,15 +18,15 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
-from runtime.pages import trail
-from runtime.pages.convert import reserve_bytes
-from runtime.pages.layout import PAGE, USABLE
-from runtime.pages.outer import OuterFile
-from runtime.pages.vfs import File, Scratch, connect
+from runtime.common.pages import trail
+from runtime.common.pages.convert import reserve_bytes
+from runtime.common.pages.layout import PAGE, USABLE
+from runtime.common.pages.outer import OuterFile
+from runtime.common.pages.vfs import File, Scratch, connect
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import MAX_COPY_PAGES, Part, Progress
 from runtime.sandbox.session.errors import Failed
 from runtime.sandbox.vectors import index as vector_index
-from runtime.sql import lexer
-from runtime.sql.messages import MAX_COPY_PAGES, Part, Progress
 
 FIRST_PART_PAGES: Final = 64
 """The first part is small, because any number of clients may wait with one in a worker's memory."""

@@ -22,11 +22,18 @@ from typing import Any, Final, NamedTuple, cast
 import apsw
 import orjson
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import quoted
+from runtime.common.sql.messages import (
+    EFFECT_BYTES,
+    EFFECT_NAME,
+    EFFECT_TABLES,
+    Counts,
+    Effect,
+    Statement,
+)
 from runtime.sandbox.session import tables
 from runtime.sandbox.session.tables import Row, Table, Unrecordable, Virtual
-from runtime.sql import lexer
-from runtime.sql.lexer import quoted
-from runtime.sql.messages import EFFECT_BYTES, EFFECT_NAME, EFFECT_TABLES, Counts, Effect, Statement
 
 _EVENTS: Final = 10_000
 """The most changes that are noted. More would not fit into :data:`EFFECT_BYTES` anyway."""
@@ -401,8 +408,8 @@ def _places_by_key(table: Table, rows: dict[_Place, Row | None]) -> dict[tuple[A
 
 
 def _change(table: Table, old: Row | None, new: Row | None) -> Row:
-    """Return the JSON of :class:`runtime.changes.operations.Change`. An update has only the columns
-    that differ, which may be none."""
+    """Return the JSON of :class:`runtime.common.operations.changes.Change`. An update has only the
+    columns that differ, which may be none."""
     either = old or new
     assert either is not None
     key = {column: to_json(either[column]) for column in table.key}

@@ -6,8 +6,8 @@ from typing import Final
 
 import apsw
 
-from runtime.pages.vfs import NoRoom
-from runtime.sql.messages import Failure
+from runtime.common.pages.vfs import NoRoom
+from runtime.common.sql.messages import Failure
 
 TIMEOUT: Final = Failure(
     "query-timeout", "the statement was ended by its timeout", "SQLITE_INTERRUPT"

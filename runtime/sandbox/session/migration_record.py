@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import time
 
-from runtime.machine import clock
-from runtime.pages.layout import AppliedMigration
-from runtime.pages.outer import OuterFile
-from runtime.sql.plans import Migration, Plan
+from runtime.common.machine import clock
+from runtime.common.pages.layout import AppliedMigration
+from runtime.common.pages.outer import OuterFile
+from runtime.common.sql.plans import Migration, Plan
 
 
 def is_of(entry: AppliedMigration, migration: Migration) -> bool:

@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.session.errors import Failed
-from runtime.sql.lexer import literal, quoted
 
 _SHOWN: Final = 80
 """The most characters of a statement or a key in an error."""

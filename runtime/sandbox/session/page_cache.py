@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import apsw
 
-from runtime.pages.layout import PAGE
+from runtime.common.pages.layout import PAGE
 from runtime.sandbox.inner import SAMPLE, Misses
 
 DEFAULT_KIB: Final = 1000

@@ -9,9 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Statement
 from runtime.sandbox.session.errors import Failed
-from runtime.sql import lexer
-from runtime.sql.messages import Statement
 
 _HIGHEST: Final = 32_766
 """SQLite rejects a parameter with a higher number."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from runtime.sql import lexer
-from runtime.sql.messages import Failure, Request
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Failure, Request
 
 
 def _names(text: str) -> frozenset[str]:

@@ -16,15 +16,15 @@ from typing import Final, Literal
 import apsw
 import msgspec
 
-from runtime.confinement import fork_server, seccomp
-from runtime.confinement.framing import receive, send
-from runtime.confinement.limits import WITHOUT_PATHS, Allowance, confine
-from runtime.confinement.sql_limits import Limits
-from runtime.pages.layout import Edits
-from runtime.pages.wal_view import FilesReplaced
+from runtime.common.confinement import fork_server, seccomp
+from runtime.common.confinement.framing import receive, send
+from runtime.common.confinement.limits import WITHOUT_PATHS, Allowance, confine
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.pages.layout import Edits
+from runtime.common.pages.wal_view import FilesReplaced
+from runtime.common.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.runner import Runner
-from runtime.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
 
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 import orjson
 
+from runtime.common.sql.messages import SAFE_INTEGER, Form
 from runtime.sandbox.session.errors import Failed
-from runtime.sql.messages import SAFE_INTEGER, Form
 from torpor.columns import distinct
 
 Description = tuple[tuple[str, str | None], ...]

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import FORBIDDEN, Effect
 from runtime.sandbox.session.errors import Aborted
 from runtime.sandbox.session.tables import is_internal
-from runtime.sql import lexer
-from runtime.sql.messages import FORBIDDEN, Effect
 
 _NO_SCHEMA: Final = "may not change the schema"
 

@@ -26,21 +26,16 @@ import apsw
 import msgspec
 from msgspec import Struct
 
-from runtime.changes.operations import Preview
-from runtime.confinement.sql_limits import Limits
-from runtime.pages.layout import Edits
-from runtime.pages.outer import Damaged
-from runtime.pages.vfs import NoRoom
-from runtime.pages.wal_view import FilesReplaced, ViewLost
-from runtime.requests.operations import RowCounts
-from runtime.sandbox.session import parameters, pragmas
-from runtime.sandbox.session.connection import Connection
-from runtime.sandbox.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
-from runtime.sandbox.session.page_cache import RequestCache
-from runtime.sandbox.session.results import Cursor, hrana_columns
-from runtime.sql import lexer
-from runtime.sql.changed import listed_changes, with_text_integers
-from runtime.sql.messages import (
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.operations.changes import Preview
+from runtime.common.operations.declaration import RowCounts
+from runtime.common.pages.layout import Edits
+from runtime.common.pages.outer import Damaged
+from runtime.common.pages.vfs import NoRoom
+from runtime.common.pages.wal_view import FilesReplaced, ViewLost
+from runtime.common.sql import lexer
+from runtime.common.sql.changed import listed_changes, with_text_integers
+from runtime.common.sql.messages import (
     FORBIDDEN,
     QUICK_S,
     Effect,
@@ -56,6 +51,11 @@ from runtime.sql.messages import (
     encode,
     verb_of,
 )
+from runtime.sandbox.session import parameters, pragmas
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
+from runtime.sandbox.session.page_cache import RequestCache
+from runtime.sandbox.session.results import Cursor, hrana_columns
 
 GROUP_S: Final = 0.05
 """After this long, no further request joins a batch."""

@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 
 from attrs import frozen
 
-from runtime.sql import lexer
-from runtime.sql.lexer import quoted
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import quoted
 
 VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
 """Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""

@@ -20,9 +20,9 @@ from typing import Any, Final
 import apsw
 from attrs import frozen
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import literal, quoted, unquoted
 from runtime.sandbox.vectors.values import MAX_DIMENSIONS, Format, Vector
-from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted, unquoted
 
 MARKER: Final = "libsql_vector_idx"
 SEARCH: Final = "vector_top_k"

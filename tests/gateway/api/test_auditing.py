@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from runtime.channel.frames import Audited
+from runtime.common.channel.frames import Audited
+from runtime.common.requests.calls import Access, Call, Caller
 from runtime.gateway.api.auditing import DETAILED, Auditor
-from runtime.requests.calls import Access, Call, Caller
 
 
 def test_R70_flood_is_counted_in_few_entries_and_hides_no_database() -> None:

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from protocol.workers import DatabaseRequest, Used
-from runtime.trust.key_ring import new_key
+from runtime.common.trust.key_ring import new_key
 from tests.gateway.gateway_world import (
     ENDLESS,
     Problem,

@@ -11,9 +11,10 @@ import httpx
 import pytest
 import trio
 
+from runtime.common.sql.batch import Batch, Key
+from runtime.common.sql.messages import GROUP
 from runtime.gateway.database.write_lock import STORED_BYTES
-from runtime.sql.batch import Batch, Key
-from runtime.sql.messages import GROUP
+from tests.common.pages.replica import Replica
 from tests.gateway.gateway_world import (
     World,
     gateway,
@@ -22,7 +23,6 @@ from tests.gateway.gateway_world import (
     prepare,
     rqliteds,
 )
-from tests.pages.replica import Replica
 
 pytestmark = pytest.mark.real
 

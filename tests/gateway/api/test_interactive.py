@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
+from runtime.common.settings.file import SettingsError
+from runtime.common.settings.load import load
 from runtime.gateway.routing.sessions import LONG_S, Token
-from runtime.settings.file import SettingsError
-from runtime.settings.load import load
 from tests.gateway.gateway_world import World, one_database, post, prepare, rows
 from tests.gateway.transaction import Transaction, failure_of
 

@@ -15,10 +15,10 @@ import libsql
 import pytest
 from sqlalchemy import create_engine, exc, inspect, text
 
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Statement, encode
 from runtime.gateway.api.missing import PENDING
-from runtime.spawned.cluster import node_rpc
-from runtime.sql import lexer
-from runtime.sql.messages import Statement, encode
 from tests.launcher import Node, blocking
 from torpor import Admin, Client, TorporError, dbapi
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from runtime.requests import problems
-from runtime.requests.registry import OPERATIONS
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.requests import problems
 from tests.gateway.gateway_world import gateway, kind_of
 
 pytestmark = pytest.mark.real

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
+from runtime.common.operations import history as operations
+from runtime.common.requests.calls import Call, Caller
 from runtime.gateway.api.past import Past
-from runtime.history import operations
-from runtime.requests.calls import Call, Caller
 
 
 class Node:

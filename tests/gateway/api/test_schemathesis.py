@@ -91,7 +91,7 @@ async def test_R31_gateway_conforms_to_its_openapi_document(tmp_path: Path) -> N
             async with world.client() as client:
                 await post(client, "create-table", schema="CREATE TABLE t(a, b BLOB)")
                 document = (await client.get("/openapi.json")).json()
-                # The management API needs a real node: tests/admin/test_management.py.
+                # The management API needs a real node: tests/node/admin/test_management.py.
                 document["paths"] = {
                     p: v for p, v in document["paths"].items() if "/admin/" not in p
                 }

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.common.requests.shares import Shares
 from runtime.gateway.pool.sandboxes import SESSIONS
-from runtime.requests.shares import Shares
 from tests.gateway.gateway_world import World, one_database, prepare, rows
 from tests.gateway.transaction import Transaction, failure_of
 

@@ -27,7 +27,7 @@ async def tour(client: httpx.AsyncClient) -> dict[str, httpx.Response]:
     """Send the examples in their order."""
     answers: dict[str, httpx.Response] = {}
     for path, item in (await client.get("/openapi.json")).json()["paths"].items():
-        if "/admin/" in path:  # see tests/admin/test_management.py
+        if "/admin/" in path:  # see tests/node/admin/test_management.py
             continue
         for method, operation in item.items():
             parameters = [

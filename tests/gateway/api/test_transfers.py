@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from protocol.workers import GateAck, TrustGateways
-from runtime.network.certificates import Certificate, provide
+from runtime.node.network.certificates import Certificate, provide
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 
 pytestmark = pytest.mark.real

@@ -23,21 +23,21 @@ import pytest
 from attrs import frozen
 from starlette.routing import Route
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.declaration import PREFIX
+from runtime.common.operations.registry import OPERATIONS
+from runtime.common.pages.protobuf import delimited
+from runtime.common.requests.calls import public_path
+from runtime.common.trust.key_ring import new_key
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.pages.protobuf import delimited
-from runtime.requests.calls import public_path
-from runtime.requests.operations import PREFIX
-from runtime.requests.registry import OPERATIONS
-from runtime.spawned.cluster import node_rpc
-from runtime.trust.key_ring import new_key
+from tests.common.sql import hrana
 from tests.gateway.gateway_world import endpoints
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster
-from tests.sql import hrana
 from tests.waits import until
 
 NAME = "docs-example"

@@ -24,17 +24,17 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from protocol.wire.records import ApiKey, Scope
 from protocol.workers import Described, Keys
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call, Caller, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.settings.load import JwtIssuer
+from runtime.common.trust.credentials import Issuer, TokenKey
+from runtime.common.trust.key_ring import new_key
+from runtime.common.trust.tokens import BadKey, Tokens, verification_key
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.rate_limits import RateLimits
-from runtime.requests.calls import Call, Caller, checked
-from runtime.requests.problems import ApiError
-from runtime.settings.load import JwtIssuer
-from runtime.trust.credentials import Issuer, TokenKey
-from runtime.trust.key_ring import new_key
-from runtime.trust.tokens import BadKey, Tokens, verification_key
-from runtime.workers import settings as issuers
-from runtime.workers.bind import GatewayFailed
+from runtime.node.workers import settings as issuers
+from runtime.node.workers.bind import GatewayFailed
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 
 NOW = 1_800_000_000.0

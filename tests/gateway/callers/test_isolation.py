@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from protocol.workers import DatabaseRequest
-from runtime.channel.frames import ListNames, Operate
+from runtime.common.channel.frames import ListNames, Operate
 from tests.gateway.gateway_world import (
     HISTORY,
     Rqlited,
@@ -129,7 +129,7 @@ async def test_R36_isolation_tests_cover_every_endpoint(
     world, _running = served
     async with world.client("") as client:
         document = (await client.get("/openapi.json")).json()
-    # The management API needs a real node: tests/admin/test_management.py tries all of it.
+    # The management API needs a real node: tests/node/admin/test_management.py tries all of it.
     assert {path for path in document["paths"] if "/v1/" in path and "/admin/" not in path} == {
         path_of(endpoint) for endpoint in REQUESTS
     }

@@ -16,6 +16,9 @@ import trio
 import uvloop
 
 from protocol.workers import Used
+from runtime.common.machine.saturation import CpuSaturation
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.callers import scheduler as module
 from runtime.gateway.callers.scheduler import (
     ANONYMOUS,
@@ -23,9 +26,6 @@ from runtime.gateway.callers.scheduler import (
     Scheduler,
     Work,
 )
-from runtime.machine.saturation import CpuSaturation
-from runtime.requests.calls import Call, Caller
-from runtime.requests.problems import ApiError
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
 

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from runtime.common.requests.calls import Call, Caller, Ticket, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Shares, Tenant
 from runtime.gateway.callers.admission import BODIES, Admission
 from runtime.gateway.edge.exchange import Exchange
-from runtime.requests.calls import Call, Caller, Ticket, checked
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Shares, Tenant
 
 TENANTS = st.tuples(st.sampled_from("ab"), st.sampled_from(["", "x", "y", "z"]))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import jwt
 import pytest
 
-from runtime.trust.credentials import Issuer
+from runtime.common.trust.credentials import Issuer
 from tests.gateway.gateway_world import World, gateway, kind_of, post, prepare, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
 from tests.gateway.transaction import Transaction, failure_of

@@ -12,7 +12,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 
 from protocol.limits import READ_LEASE, SECOND
 from protocol.workers import GateAck, LeaseGranted, Used
-from runtime.channel.frames import Gate, Hold
+from runtime.common.channel.frames import Gate, Hold
 from runtime.gateway.database.gates import REPORT_S, Gates, Permit
 from tests.gateway.database.permits import in_flight
 

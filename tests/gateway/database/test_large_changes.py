@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.channel.frames import Gate
+from runtime.common.channel.frames import Gate
+from runtime.common.machine.directories import ReplicaFiles
 from runtime.gateway.database import replica as replica_module
 from runtime.gateway.database.replica import Replica
-from runtime.machine.directories import ReplicaFiles
 from tests.gateway.gateway_world import kind_of, post, rows
 from tests.gateway.proxy import Proxy, behind_proxy
 

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from protocol.workers import LeaseWanted
-from runtime.channel.frames import NewLeader, RqlitedInUse
+from runtime.common.channel.frames import NewLeader, RqlitedInUse
 from tests.gateway.gateway_world import World, kind_of, post, rows
 from tests.gateway.proxy import BATCH, CLOSED, Proxy, behind_proxy
 

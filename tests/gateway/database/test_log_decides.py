@@ -16,9 +16,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from runtime.channel.frames import NewLeader, ReplicaDamaged
-from runtime.pages.protobuf import delimited, integer
-from runtime.sql.batch import takeover
+from runtime.common.channel.frames import NewLeader, ReplicaDamaged
+from runtime.common.pages.protobuf import delimited, integer
+from runtime.common.sql.batch import takeover
 from tests.gateway.gateway_world import NO_TLS, post, rows
 from tests.gateway.proxy import BATCH, Proxy, behind_proxy
 from tests.syscalls import failing
@@ -31,7 +31,7 @@ CHECKED = "with-log-check"
 
 @pytest.fixture(params=[CHECKED, "without-log-check"])
 def place(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    ablations = Path(__file__).parents[2] / "sql" / "ablations"
+    ablations = Path(__file__).parents[2] / "common" / "sql" / "ablations"
     monkeypatch.setenv("PYTHONPATH", str(ablations), prepend=os.pathsep)
     (tmp_path / request.param).mkdir()
     return tmp_path / request.param

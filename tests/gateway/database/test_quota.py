@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from protocol.workers import DatabaseRequest
-from runtime.machine.quota import KEYED, NOTHING, Full
+from runtime.common.machine.quota import KEYED, NOTHING, Full
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rows, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
 from tests.gateway.proxy import behind_proxy

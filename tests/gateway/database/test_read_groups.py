@@ -13,12 +13,12 @@ import pytest
 import trio
 import uvloop
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Form, Reply, Request, SandboxJob, State, Statement
 from runtime.gateway.database.reads import Reads
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
-from runtime.requests.calls import Call, Caller
-from runtime.sql import lexer
-from runtime.sql.messages import Form, Reply, Request, SandboxJob, State, Statement
 from tests.gateway.gateway_world import ENDLESS, ONE_STEP, one_database, post
 from tests.gateway.proxy import behind_proxy
 

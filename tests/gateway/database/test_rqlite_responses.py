@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.database.responses import results_of, results_of_batch
 from runtime.gateway.database.upstream.connection import Response
-from runtime.requests.problems import ApiError
 
 
 def test_write_rejected_for_its_password_is_reported_as_not_committed() -> None:

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from runtime.channel.frames import RaftPort
+from runtime.common.channel.frames import RaftPort
+from runtime.common.sql.messages import STAGE_BYTES
 from runtime.gateway.database.upstream.client import Upstream
 from runtime.gateway.database.upstream.connection import Broken, HttpConnection, NotSent, RaftTarget
 from runtime.gateway.database.upstream.pool import Pool
-from runtime.sql.messages import STAGE_BYTES
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
 

@@ -19,22 +19,30 @@ import orjson
 import pytest
 from msgspec.structs import replace
 
-from runtime.channel.frames import Gate
+from runtime.common.channel.frames import Gate
+from runtime.common.machine import clock
+from runtime.common.machine.quota import KEYED, NOTHING, Full
+from runtime.common.pages.log_check import Row
+from runtime.common.requests.calls import CLIENT_LEFT, Call, Caller, Validity
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql import batch
+from runtime.common.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.database.write_lock import Services, Writer
 from runtime.gateway.pool.sandboxes import Crashed, Source
 from runtime.gateway.pool.stages import Stages
 from runtime.gateway.pool.storage import Storage
-from runtime.machine import clock
-from runtime.machine.quota import KEYED, NOTHING, Full
-from runtime.pages.log_check import Row
-from runtime.requests.calls import CLIENT_LEFT, Call, Caller, Validity
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql import batch
-from runtime.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
+from tests.common.pages.replica import (
+    LIMITS,
+    Replica,
+    Sandbox,
+    request,
+    rows_of,
+    statements_of,
+    stored,
+)
 from tests.gateway.database.permits import in_flight
-from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of, statements_of, stored
 
 LARGE = "INSERT INTO t VALUES (1, randomblob(1200000))"
 """A write that is sent in stages."""

@@ -18,12 +18,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from protocol.workers import Keys
+from runtime.common.settings.load import SettingsError, load
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import HEADERS
 from runtime.gateway.edge.parse_budget import ParseBudget
 from runtime.gateway.log import Log
-from runtime.settings.load import SettingsError, load
 from tests.gateway.edge_world import answer as answered
 from tests.gateway.edge_world import rest, serve
 from tests.gateway.gateway_world import (

@@ -10,9 +10,9 @@ import httpx
 import pytest
 import trio
 
-from runtime.channel.frames import Lease
+from runtime.common.channel.frames import Lease
+from tests.common.sql.hrana import Socket
 from tests.gateway.gateway_world import gateway
-from tests.sql.hrana import Socket
 from tests.waits import until
 
 pytestmark = pytest.mark.slow

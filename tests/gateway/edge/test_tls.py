@@ -12,13 +12,13 @@ import trio
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from runtime.settings import tls_pair
-from runtime.settings.load import SettingsError, load
-from runtime.settings.tls_pair import InvalidPair
-from runtime.workers.public_tls import PublicTls
+from runtime.common.settings import tls_pair
+from runtime.common.settings.load import SettingsError, load
+from runtime.common.settings.tls_pair import InvalidPair
+from runtime.node.workers.public_tls import PublicTls
+from tests.common.sql.hrana import Socket
 from tests.gateway.gateway_world import World, gateway
 from tests.gateway.tls_world import Authority, Pem
-from tests.sql.hrana import Socket
 
 pytestmark = pytest.mark.slow
 

@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from runtime.channel.worker_config import WorkerConfig
-from runtime.confinement.sql_limits import Limits
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import cores
+from runtime.common.pages.layout import PAGE
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.messages import Reply, SandboxJob
 from runtime.gateway.pool.sandboxes import Sandbox, Sandboxes, Source
-from runtime.machine import cores
-from runtime.pages.layout import PAGE
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import Reply, SandboxJob
-from tests.pages.model import series
-from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
-from tests.pages.reports import PAGES, REPORT, TABLE, TOTAL
+from tests.common.pages.model import series
+from tests.common.pages.replica import replica_with_sandbox, request, rows_of, stored
+from tests.common.pages.reports import PAGES, REPORT, TABLE, TOTAL
 
 DEFAULTS = WorkerConfig({}).of_sessions
 SMALL = WorkerConfig({}, session_bytes=64 << 20).of_sessions

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from runtime.gateway.pool.storage import only_deletes
-from tests.pages.replica import replica_with_sandbox, request
+from tests.common.pages.replica import replica_with_sandbox, request
 
 ROWS = 20
 SCHEMAS = {

@@ -7,7 +7,7 @@ from collections.abc import Coroutine
 from selectors import SelectSelector
 from typing import Any
 
-from runtime.channel.lag import Lag
+from runtime.common.channel.lag import Lag
 
 
 class SlowNode(asyncio.SelectorEventLoop):

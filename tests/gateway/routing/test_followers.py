@@ -13,10 +13,10 @@ import httpx
 import pytest
 import trio
 
-from runtime.sql.batch import takeover
+from runtime.common.sql.batch import takeover
 from tests.gateway.gateway_world import gateway, post
 from tests.gateway.proxy import proxied
-from tests.network.links_world import Lost, three
+from tests.node.network.links_world import Lost, three
 
 pytestmark = pytest.mark.real
 

@@ -16,13 +16,13 @@ import trio
 from attrs import evolve
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
-from runtime.channel.frames import Gate, Lease
+from runtime.common.channel.frames import Gate, Lease
+from runtime.common.requests.calls import Call
+from runtime.common.sql.work import Work
+from runtime.common.trust import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
-from runtime.network import identity
-from runtime.network.certificates import Certificate
-from runtime.requests.calls import Call
-from runtime.sql.work import Work
-from runtime.trust import tls
+from runtime.node.network import identity
+from runtime.node.network.certificates import Certificate
 from tests.gateway.gateway_world import (
     SLOW,
     Problem,

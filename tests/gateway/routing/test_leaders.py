@@ -13,9 +13,9 @@ import httpx
 import pytest
 import trio
 
-from runtime.channel.frames import NewLeader
-from runtime.pages.protobuf import delimited
-from runtime.sql.batch import end_of, takeover
+from runtime.common.channel.frames import NewLeader
+from runtime.common.pages.protobuf import delimited
+from runtime.common.sql.batch import end_of, takeover
 from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
 

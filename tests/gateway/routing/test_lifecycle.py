@@ -19,16 +19,17 @@ import pytest
 import trio
 
 from protocol.workers import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
-from runtime.channel.frames import Answer, Lease, MigrationSets
-from runtime.channel.worker_config import WorkerConfig
-from runtime.requests.problems import ApiError
-from runtime.sql.sets import MigrationSet
-from runtime.sql.work import Migrate
-from runtime.trust.key_ring import new_key
-from runtime.workers import bind as bind_module
-from runtime.workers import process
-from runtime.workers.bind import GatewayFailed
-from runtime.workers.workers import GatewayHost
+from runtime.common.channel.frames import Answer, Lease, MigrationSets
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.sets import MigrationSet
+from runtime.common.sql.work import Migrate
+from runtime.common.trust.key_ring import new_key
+from runtime.node.workers import bind as bind_module
+from runtime.node.workers import process
+from runtime.node.workers.bind import GatewayFailed
+from runtime.node.workers.workers import GatewayHost
+from tests.common.sql.hrana import Socket
 from tests.gateway.gateway_world import (
     ENDLESS,
     SLOW,
@@ -42,9 +43,8 @@ from tests.gateway.gateway_world import (
 )
 from tests.gateway.proxy import behind_proxy
 from tests.launcher import WAIT_TIMEOUT
-from tests.migrations.sandbox import numbered
+from tests.node.migrations.sandbox import numbered
 from tests.ports import free_port
-from tests.sql.hrana import Socket
 
 pytestmark = pytest.mark.real
 

@@ -11,8 +11,12 @@ import pytest
 
 from protocol.limits import SECOND
 from protocol.workers import LeaseGranted, ReadSealed
-from runtime.channel.frames import Gate, RqlitedInUse
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import Gate, RqlitedInUse
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock, cores
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import Request, Statement
 from runtime.gateway.database.leases import WAIT_S, Leases
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
@@ -26,10 +30,6 @@ from runtime.gateway.routing.limiter import (
     Limiter,
 )
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.machine import clock, cores
-from runtime.requests.calls import Call, Caller
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import Request, Statement
 from tests.gateway.routing.slow_node import SlowNode
 
 PROMPT_S = 0.0002

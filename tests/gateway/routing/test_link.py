@@ -13,14 +13,14 @@ import uvloop
 from msgspec.structs import replace
 
 from protocol.workers import Hop
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.requests.problems import ApiError, Retry
+from runtime.common.sql.messages import Outcome, Request, Result, Statement, Step
+from runtime.common.sql.work import Export, Work
 from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing import link as link_module
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link
-from runtime.requests.calls import Call, Caller
-from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import Outcome, Request, Result, Statement, Step
-from runtime.sql.work import Export, Work
 
 
 def play(story: Coroutine[Any, Any, None]) -> None:

@@ -9,7 +9,7 @@ import pytest
 from protocol.workers import Hop
 from runtime.gateway.routing import routes as routes_module
 from runtime.gateway.routing.routes import ROUTE_S, Routes
-from runtime.network.certificates import FILE, Certificate, provide
+from runtime.node.network.certificates import FILE, Certificate, provide
 
 SECRET = bytes(range(32))
 HOPS = (Hop("p1", "h1:8443", b"1" * 32), Hop("p2", "h2:8443", b"2" * 32))

@@ -15,8 +15,8 @@ import trio
 from attrs import astuple, evolve
 
 from protocol.workers import DatabaseRequest, ReadSealed, SealedAck, WorkerLeft
-from runtime.channel.frames import SealedReplica
-from runtime.machine.file_stat import FileStat
+from runtime.common.channel.frames import SealedReplica
+from runtime.common.machine.file_stat import FileStat
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
 

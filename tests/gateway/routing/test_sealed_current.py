@@ -10,14 +10,14 @@ import pytest
 from attrs import define, evolve, field
 
 from protocol.workers import ReadSealed, SealedReadServed
-from runtime.channel.frames import SealedReplica
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.frames import SealedReplica
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import Call, Caller
+from runtime.common.sql.messages import Outcome, Reply
 from runtime.gateway.database.gates import Gates
 from runtime.gateway.pool.sandboxes import Source
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.routes import Routes
-from runtime.requests.calls import Call, Caller
-from runtime.sql.messages import Outcome, Reply
 from tests.gateway.sealed_world import sealed_copy
 
 COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy")

@@ -11,10 +11,10 @@ import apsw
 import pytest
 from attrs import astuple
 
-from runtime.channel.frames import SealedReplica
+from runtime.common.channel.frames import SealedReplica
+from runtime.common.machine.file_stat import FileStat
 from runtime.gateway.routing.sealed import exported
-from runtime.machine.file_stat import FileStat
-from tests.pages.replica import stored
+from tests.common.pages.replica import stored
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from protocol.workers import DatabaseRequest, Hop, ReadSealed, TrustGateways
-from runtime.channel.frames import SealedReplica
+from runtime.common.channel.frames import SealedReplica
 from tests.gateway.gateway_world import World, gateway, kind_of, post
 from tests.gateway.pair_world import USERS, Pair, certificate, nobody, pair
 from tests.gateway.sealed_world import ASLEEP, sealed_copy

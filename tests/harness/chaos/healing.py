@@ -14,8 +14,8 @@ from typing import Any, Final
 
 import trio
 
-from runtime.pages import convert, outer
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.pages import convert, outer
 from tests.harness.chaos.clients import Database, ballast_of
 from tests.harness.journal import Journal
 from tests.harness.machines import Machine, Machines, until

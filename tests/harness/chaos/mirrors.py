@@ -13,9 +13,9 @@ from typing import Final
 import trio
 from attrs import define, field
 
-from tests.changes.mirror import Mirror
 from tests.harness.chaos.clients import Database
 from tests.harness.journal import Journal
+from tests.node.changes.mirror import Mirror
 from torpor import CursorReset, TorporError
 
 TABLES: Final = ("appends", "moves", "accounts")

@@ -17,7 +17,7 @@ from typing import Final, Literal, TypeAlias
 import trio
 from attrs import define, field, frozen
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests.harness import faults
 from tests.harness.faults import Target
 from tests.harness.journal import Journal

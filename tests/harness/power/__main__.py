@@ -16,7 +16,7 @@ from pathlib import Path
 
 import trio
 
-from runtime.spawned.node import until_interrupted
+from runtime.cli.spawned.node import until_interrupted
 from tests.harness.journal import Journal, conclude
 from tests.harness.machines import SHORT_LOGS, enter_namespaces
 from tests.harness.power.operations import OPERATIONS

@@ -20,12 +20,12 @@ from typing import Final
 
 import trio
 
-from runtime.machine.directories import ReplicaFiles, matching
-from runtime.pages import boltdb
-from runtime.pages.snapshot_files import SNAPSHOTS, snapshot_file, snapshot_index
-from runtime.rqlited import raft_log
-from runtime.spawned.cluster import formed, node_rpc
-from runtime.trust.key_ring import new_key
+from runtime.cli.spawned.cluster import formed, node_rpc
+from runtime.common.machine.directories import ReplicaFiles, matching
+from runtime.common.pages import boltdb
+from runtime.common.pages.snapshot_files import SNAPSHOTS, snapshot_file, snapshot_index
+from runtime.common.trust.key_ring import new_key
+from runtime.node.rqlited import raft_log
 from tests.harness import network
 from tests.harness.faults import decay
 from tests.harness.machines import Machine

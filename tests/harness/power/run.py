@@ -22,7 +22,7 @@ import httpx
 import trio
 from attrs import define, field, frozen
 
-from runtime.spawned.cluster import formed, node_rpc
+from runtime.cli.spawned.cluster import formed, node_rpc
 from tests import launcher
 from tests.harness.chaos.healing import is_backed_up
 from tests.harness.disks import Disk

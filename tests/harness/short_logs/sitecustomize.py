@@ -8,11 +8,11 @@ soak's busiest tenant would need hours until a snapshot first removes an entry f
 import sys
 
 if "runtime.node" in sys.orig_argv:
-    from runtime.machine.loading import lean
+    from runtime.common.machine.loading import lean
 
     with lean():
-        from runtime.rqlited import raft_log
-        from runtime.rqlited.supervisor import Supervisor
+        from runtime.node.rqlited import raft_log
+        from runtime.node.rqlited.supervisor import Supervisor
 
     # A snapshot is due after about 16 small writes, and keeps this many entries.
     defaults = Supervisor.__init__.__kwdefaults__

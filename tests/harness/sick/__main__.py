@@ -15,7 +15,7 @@ from pathlib import Path
 
 import trio
 
-from runtime.spawned.node import until_interrupted
+from runtime.cli.spawned.node import until_interrupted
 from tests.harness.journal import Journal, conclude
 from tests.harness.machines import enter_namespaces
 from tests.harness.sick.cases import CASES

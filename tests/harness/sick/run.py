@@ -14,7 +14,7 @@ from typing import Final
 import httpx
 import trio
 
-from runtime.spawned.cluster import node_rpc
+from runtime.cli.spawned.cluster import node_rpc
 from tests import balancer
 from tests.gateway.tls_world import Authority
 from tests.harness.journal import Journal

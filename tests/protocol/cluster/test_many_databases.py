@@ -23,7 +23,7 @@ from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
 from protocol.wire.versions import NEWEST, ClusterVersion
-from runtime.admin import health
+from runtime.node.admin import health
 from tests.protocol.bench import IDENTITY, JOINING, Bench, record, replica_rows
 from tests.protocol.several import Several
 

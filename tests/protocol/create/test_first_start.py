@@ -9,7 +9,7 @@ from protocol import inputs as ip
 from protocol.cluster import replica_status
 from protocol.limits import SECOND
 from protocol.report import views
-from runtime.admin import health
+from runtime.node.admin import health
 from tests.protocol.solo import Solo
 
 pytestmark = pytest.mark.parametrize("state", ["creating", "waking"])

@@ -29,7 +29,7 @@ from protocol.wire.messages import (
     WakeIntent,
 )
 from protocol.wire.records import Attempt
-from runtime.admin import health
+from runtime.node.admin import health
 from tests.protocol.solo import CONFIG, Solo
 
 # --- creation -------------------------------------------------------------------------------------

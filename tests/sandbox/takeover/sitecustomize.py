@@ -19,16 +19,16 @@ from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 
-from runtime.confinement import landlock, seccomp
+from runtime.common.confinement import landlock, seccomp
 
 FIRST_INPUT = {
-    "runtime.sandbox.sql_sandbox": ("runtime.confinement.framing", "receive"),
-    "runtime.sandbox.migrations.rehearsal": ("runtime.confinement.framing", "receive"),
-    "runtime.sandbox.query": ("runtime.confinement.framing", "receive"),
-    "runtime.sandbox.files.import_build": ("runtime.pages.layout", "is_outer_file"),
-    "runtime.sandbox.files.import_wrap": ("runtime.pages.convert", "wrap"),
-    "runtime.sandbox.files.export": ("runtime.pages.convert", "unwrap"),
-    "runtime.history.replay": ("runtime.history.commands", "request"),
+    "runtime.sandbox.sql_sandbox": ("runtime.common.confinement.framing", "receive"),
+    "runtime.sandbox.migrations.rehearsal": ("runtime.common.confinement.framing", "receive"),
+    "runtime.sandbox.query": ("runtime.common.confinement.framing", "receive"),
+    "runtime.sandbox.files.import_build": ("runtime.common.pages.layout", "is_outer_file"),
+    "runtime.sandbox.files.import_wrap": ("runtime.common.pages.convert", "wrap"),
+    "runtime.sandbox.files.export": ("runtime.common.pages.convert", "unwrap"),
+    "runtime.node.history.replay": ("runtime.node.history.commands", "request"),
 }
 """For each program, a function that it calls when it gets its input."""
 

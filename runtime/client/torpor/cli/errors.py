@@ -12,7 +12,8 @@ class Failed(click.ClickException):
 
 
 class NodeRejected(Failed):
-    """An operation has failed. ``problem`` is its type in :mod:`runtime.requests.problems`."""
+    """An operation has failed. ``problem`` is its type in
+    :mod:`runtime.common.requests.problems`."""
 
     def __init__(self, message: str, problem: str) -> None:
         super().__init__(message)

@@ -1,7 +1,7 @@
 """Local copies of a database in its clients: Turso Sync, and libSQL's embedded replicas.
 
 A client names the contents that it has by their ``head``. It gets the pages that were touched since
-(:mod:`runtime.pages.trail`), or all pages. No node remembers anything about a copy.
+(:mod:`runtime.common.pages.trail`), or all pages. No node remembers anything about a copy.
 
 - ``pull`` collects those pages, by reads that :mod:`runtime.sandbox.session.copies` runs. Start
   here.

@@ -14,6 +14,11 @@ from typing import Final
 
 from attrs import frozen
 
+from runtime.common.pages.layout import PAGE
+from runtime.common.pages.protobuf import delimited, integer, varint
+from runtime.common.requests.calls import checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import Progress
 from runtime.gateway.api.copies import proxy
 from runtime.gateway.api.copies.pull import Pulls
 from runtime.gateway.api.copies.wire import Message, malformed
@@ -21,11 +26,6 @@ from runtime.gateway.api.endpoint import begin_call
 from runtime.gateway.api.hrana.http import GRPC, call_of
 from runtime.gateway.edge.exchange import Exchange
 from runtime.gateway.routing.queues import Queues
-from runtime.pages.layout import PAGE
-from runtime.pages.protobuf import delimited, integer, varint
-from runtime.requests.calls import checked
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import Progress
 
 _ENVELOPE: Final = struct.Struct(">BI")
 """The flags and the length that precede a message in gRPC."""

@@ -16,17 +16,17 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
-from runtime.confinement.sql_limits import PARAMETERS
+from runtime.common.confinement.sql_limits import PARAMETERS
+from runtime.common.pages.protobuf import delimited, integer
+from runtime.common.requests.calls import Call
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Result
 from runtime.gateway.api.copies.wire import Message, decoded, malformed
 from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import BatchStep, Condition, Error, Stmt
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream
 from runtime.gateway.api.statements import PER_TEXT
-from runtime.pages.protobuf import delimited, integer
-from runtime.requests.calls import Call
-from runtime.sql import lexer
-from runtime.sql.messages import Result
 
 _NO_STATE: Final = (
     "an embedded replica cannot open a write transaction or change a setting of its connection, so "

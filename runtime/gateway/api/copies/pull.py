@@ -17,17 +17,17 @@ from typing import Final
 import msgspec
 from attrs import frozen
 
+from runtime.common.machine import clock
+from runtime.common.pages.layout import PAGE
+from runtime.common.pages.vfs import NoRoom, Scratch, TemporaryFile
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Shares
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Part, Progress, Request, Statement, decode
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.statements import error_of
 from runtime.gateway.edge.exchange import Exchange
-from runtime.machine import clock
-from runtime.pages.layout import PAGE
-from runtime.pages.vfs import NoRoom, Scratch, TemporaryFile
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Shares
-from runtime.sql import lexer
-from runtime.sql.messages import Part, Progress, Request, Statement, decode
 
 _PIECE_PAGES: Final = 64
 _TEXT: Final = "-- sync of a local copy"

@@ -13,18 +13,18 @@ from typing import Final
 import orjson
 from attrs import frozen
 
-from runtime.changes import operations as feed
+from runtime.common.machine import clock
+from runtime.common.operations import changes as feed
+from runtime.common.pages.layout import PAGE
+from runtime.common.pages.protobuf import delimited, integer, varint
+from runtime.common.requests.calls import Call, checked
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import Progress
 from runtime.gateway.api.copies.pull import Pages, Pulls
 from runtime.gateway.api.copies.wire import Message
 from runtime.gateway.api.endpoint import begin_call
 from runtime.gateway.api.management import Management
 from runtime.gateway.edge.exchange import Exchange
-from runtime.machine import clock
-from runtime.pages.layout import PAGE
-from runtime.pages.protobuf import delimited, integer, varint
-from runtime.requests.calls import Call, checked
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import Progress
 
 _REVISION: Final = re.compile(r"torpor-([0-9]{1,19})")
 _BODY_BYTES: Final = 64 << 10

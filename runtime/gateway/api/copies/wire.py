@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any, Final
 
-from runtime.pages import protobuf
-from runtime.requests.problems import ApiError
+from runtime.common.pages import protobuf
+from runtime.common.requests.problems import ApiError
 
 _FIELDS: Final = 32
 

@@ -16,9 +16,9 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
+from runtime.common.sql.messages import encode
 from runtime.gateway.api.hrana.messages import violation
 from runtime.gateway.api.hrana.stream import TEXT_CHARACTERS, TEXTS, Saved, Texts
-from runtime.sql.messages import encode
 
 _SIGNATURE: Final = 16
 _Text = Annotated[str, Meta(max_length=TEXT_CHARACTERS)]

@@ -19,7 +19,9 @@ import msgspec
 import orjson
 from msgspec import Raw, Struct
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.requests.calls import JSON, ByName, Call, Caller, checked
+from runtime.common.requests.problems import ApiError
 from runtime.gateway.api.endpoint import Endpoint, begin_call, error_headers
 from runtime.gateway.api.hrana import baton, legacy, messages
 from runtime.gateway.api.hrana.messages import Error, decode, violation
@@ -28,8 +30,6 @@ from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entrie
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.scheduler import ANONYMOUS, SMALL
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, continues
-from runtime.requests.calls import JSON, ByName, Call, Caller, checked
-from runtime.requests.problems import ApiError
 
 SOCKET: Final = "/db/NAME/"
 _UPLOAD: Final = "v1/upload"

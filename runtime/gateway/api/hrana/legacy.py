@@ -12,13 +12,13 @@ import msgspec
 from msgspec import Raw, Struct
 
 from runtime import __version__
+from runtime.common.operations.declaration import Argument
+from runtime.common.requests.calls import Call
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Form, Request, writes
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.edge.exchange import Exchange
-from runtime.requests.calls import Call
-from runtime.requests.operations import Argument
-from runtime.sql import lexer
-from runtime.sql.messages import Form, Request, writes
 
 _FORM: Final = Form(rows=True)
 

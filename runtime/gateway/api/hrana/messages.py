@@ -15,9 +15,9 @@ import msgspec
 import orjson
 from msgspec import Meta, Struct
 
-from runtime.confinement.sql_limits import PARAMETERS
+from runtime.common.confinement.sql_limits import PARAMETERS
+from runtime.common.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 from runtime.gateway.api.bodies import check_allocations
-from runtime.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 
 T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]

@@ -19,14 +19,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.channel.worker_config import WorkerConfig
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
+from runtime.common.requests.calls import Call, Doubt
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import Outcome, Request
 from runtime.gateway.api import missing
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.routing.executor import Executor
-from runtime.machine import clock
-from runtime.requests.calls import Call, Doubt
-from runtime.requests.problems import ApiError
-from runtime.sql.messages import Outcome, Request
 
 _BACKOFF_S: Final = 0.5
 PASSIVE_S: Final = 5.0

@@ -25,6 +25,18 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
+from runtime.common.requests.calls import (
+    APPLICATION,
+    CLIENT_LEFT,
+    SCHEMA,
+    ByName,
+    Call,
+    Caller,
+    Ticket,
+    checked,
+)
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Tenant
 from runtime.gateway.api.auditing import Auditor
 from runtime.gateway.api.endpoint import Identify, SendError
 from runtime.gateway.api.hrana import http, messages
@@ -42,18 +54,6 @@ from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.scheduler import SMALL
 from runtime.gateway.edge.exchange import ClientRequest
 from runtime.gateway.edge.websocket import WebSocket
-from runtime.requests.calls import (
-    APPLICATION,
-    CLIENT_LEFT,
-    SCHEMA,
-    ByName,
-    Call,
-    Caller,
-    Ticket,
-    checked,
-)
-from runtime.requests.problems import ApiError
-from runtime.requests.shares import Tenant
 
 REQUESTS: Final = 128
 """With this many requests of a socket in flight, no more are read."""

@@ -22,17 +22,11 @@ from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from runtime.gateway.api.hrana import messages
-from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
-from runtime.gateway.api.hrana.runs import Runs
-from runtime.gateway.api.routes import ROWS, SQL
-from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
-from runtime.gateway.routing.sessions import GONE
-from runtime.machine import clock
-from runtime.requests.calls import Call
-from runtime.requests.problems import ApiError, shortened
-from runtime.sql import lexer
-from runtime.sql.messages import (
+from runtime.common.machine import clock
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError, shortened
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import (
     FORBIDDEN,
     Form,
     Outcome,
@@ -42,7 +36,13 @@ from runtime.sql.messages import (
     Statement,
     verb_of,
 )
-from runtime.sql.messages import Step as SessionStep
+from runtime.common.sql.messages import Step as SessionStep
+from runtime.gateway.api.hrana import messages
+from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
+from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.api.routes import ROWS, SQL
+from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
+from runtime.gateway.routing.sessions import GONE
 
 TEXTS: Final = 150
 TEXT_CHARACTERS: Final = 5_000

@@ -19,7 +19,8 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
-from runtime.channel.frames import RaftPort
+from runtime.common.channel.frames import RaftPort
+from runtime.common.pages.protobuf import delimited
 from runtime.gateway.database.upstream.connection import (
     Connection,
     HttpConnection,
@@ -29,7 +30,6 @@ from runtime.gateway.database.upstream.connection import (
     Response,
 )
 from runtime.gateway.database.upstream.pool import Pool
-from runtime.pages.protobuf import delimited
 
 CONNECT_S: Final = 5.0
 """On the same machine a connection is made or refused at once. A longer wait means that the other

@@ -18,8 +18,8 @@ from typing import Final, cast
 import httptools
 from msgspec import Struct
 
-from runtime.channel.frames import RaftPort
-from runtime.sql.messages import STAGE_BYTES
+from runtime.common.channel.frames import RaftPort
+from runtime.common.sql.messages import STAGE_BYTES
 
 _FORWARDING: Final = b"\x02"
 """rqlite's header byte for its cluster service."""

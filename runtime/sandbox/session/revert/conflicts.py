@@ -13,8 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple
 
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.session.revert.changes import OVERLAP, Changes
-from runtime.sql.lexer import literal, quoted
 
 
 class Conflicts(NamedTuple):

@@ -17,10 +17,10 @@ from typing import Any
 
 import msgspec
 
+from runtime.common.sql.lexer import quoted
 from runtime.sandbox.session.revert import conflicts
 from runtime.sandbox.session.revert.changes import Changes, as_bytes
 from runtime.sandbox.session.revert.triggers import Trigger
-from runtime.sql.lexer import quoted
 
 
 class Contents:

@@ -1,4 +1,4 @@
-"""Runs the steps of one revert (:mod:`runtime.sql.reverts`) on a sandbox's connection."""
+"""Runs the steps of one revert (:mod:`runtime.common.sql.reverts`) on a sandbox's connection."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ import apsw
 import msgspec
 import orjson
 
-from runtime.changes.operations import Reverted, Skipped
-from runtime.confinement.sql_limits import Limits
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.operations.changes import Reverted, Skipped
+from runtime.common.sql.messages import Effect
+from runtime.common.sql.reverts import Apply, Compare, LoggedRequest, Note, Pending, order_of
 from runtime.sandbox.session import tables
 from runtime.sandbox.session.changed_rows import ChangedRows
 from runtime.sandbox.session.errors import Failed, failed
@@ -24,8 +26,6 @@ from runtime.sandbox.session.revert.contents import Contents
 from runtime.sandbox.session.revert.triggers import Triggers
 from runtime.sandbox.session.revert.writes import Writes
 from runtime.sandbox.session.tables import Row, Table, Unrecordable
-from runtime.sql.messages import Effect
-from runtime.sql.reverts import Apply, Compare, LoggedRequest, Note, Pending, order_of
 
 _CACHE_KIB: Final = 32 << 10
 _KEY_CHARACTERS: Final = 120

@@ -19,9 +19,9 @@ from typing import Any, Final, NamedTuple
 
 import apsw
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.session.tables import Table
-from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted
 
 _WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
 _WRITE_VERBS: Final = ("insert", "replace", "update", "delete")

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 import apsw
 
+from runtime.common.sql import lexer
+from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.session.revert.changes import Changes
 from runtime.sandbox.session.revert.conflicts import Conflicts
 from runtime.sandbox.session.revert.triggers import Triggers
-from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted
 
 _CHUNK: Final = 1024
 """The changes in one statement. If that violates a constraint, each is tried alone."""

@@ -1,6 +1,0 @@
-"""Serves a node's metrics to Prometheus, from a process of its own (R62).
-
-Start with ``exposition``, which lists the metrics. ``supervisor`` runs in the node, and starts the
-process, whose program is ``__main__``. That queries the node over the same socket as the ``torpor``
-command, and shares the responses through ``cache``.
-"""

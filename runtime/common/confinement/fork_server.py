@@ -1,0 +1,71 @@
+"""A fork server: it forks a sandbox in milliseconds, where starting Python would take too long.
+
+Each child serves one database and confines itself before it reads anything, so an exploit in one
+can neither see nor alter another. The server itself reads no client input. The worker sends it a
+number with a socket, to fork a child on that socket, or the number with a signal for that child.
+A child's first message is its pid.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from runtime.common.confinement import limits
+from runtime.common.confinement.framing import READY, send
+
+ORDER: Final = struct.Struct(">IB")
+"""The number of a child, and the signal for it."""
+
+Serve = Callable[[socket.socket], None]
+"""What a new process does, until the worker closes this socket."""
+
+
+def main(serve: Serve) -> int:
+    """Run the fork server on standard input, until the worker closes it."""
+    control = socket.socket(fileno=sys.stdin.fileno())
+    own = os.getpid()
+    # Until here, an error such as a missing module went to the node's log. A sandbox must not be
+    # able to write there, so standard error now goes nowhere, as standard output does.
+    os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
+    gc.collect()
+    # Freezing makes a child copy less of the memory that it shares with this process.
+    gc.freeze()
+    send(control, READY)
+    running: dict[int, int] = {}
+    killed: set[int] = set()
+    while True:
+        message, sockets, _flags, _sender = socket.recv_fds(control, ORDER.size, 1)
+        if not message:
+            return 0
+        killed = {pid for pid in killed if not os.waitpid(pid, os.WNOHANG)[0]}
+        number, signal_number = ORDER.unpack(message)
+        if sockets:
+            pid = os.fork()
+            if not pid:
+                _become(own, sockets[0], serve)
+            os.close(sockets[0])
+            running[number] = pid
+        elif number in running:
+            # The child has not been reaped yet, so no other process can have its pid.
+            os.kill(running[number], signal_number)
+            if signal_number == signal.SIGKILL:
+                killed.add(running.pop(number))
+
+
+def _become(parent: int, job: int, serve: Serve) -> NoReturn:
+    """Run in the child. Its socket replaces the parent's."""
+    try:
+        limits.end_with(parent)
+        os.dup2(job, sys.stdin.fileno())
+        channel = socket.socket(fileno=sys.stdin.fileno())
+        send(channel, b"%d" % os.getpid())
+        serve(channel)
+    finally:
+        os._exit(0)

@@ -1,0 +1,490 @@
+"""The layout of the data directory, in one place so that no other code builds a path.
+
+Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class:`ReplicaFiles`.
+
+- Names are validated here again, so none can escape the data directory.
+- A directory is *intact* if it has its own marker and Raft state. Otherwise it is never restarted,
+  because an empty member could displace the real data (P54).
+- A directory is deleted only if history has its log. Otherwise it is set aside for days."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import glob
+import json
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Container, Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import Any, Final, NamedTuple, cast
+
+from attrs import frozen
+
+from runtime.common.machine import clock
+
+_PART: Final = re.compile(r"[a-z0-9_-]{1,255}")
+_ASIDE: Final = "aside"
+_FORMAT: Final = 1
+TEMPORARY: Final = "tmp"
+
+
+class DirectoryUnusable(Exception):
+    """The data directory cannot be used. The text is one line: the cause and what to do (R61)."""
+
+
+class WalState(NamedTuple):
+    """Changes with every write to a write-ahead log."""
+
+    size: int
+    modified_ns: int
+
+
+@frozen
+class ReplicaFiles:
+    """The paths of one replica on this node. Those below ``rqlite`` belong to rqlited."""
+
+    name: str
+    incarnation: str
+    path: Path
+
+    @classmethod
+    def around(cls, database: Path) -> ReplicaFiles:
+        """Return the replica whose :attr:`database` is at this path."""
+        path = database.parent.parent
+        return cls(path.parent.name, path.name, path)
+
+    @cached_property
+    def marker(self) -> Path:
+        return self.path / "marker"
+
+    @property
+    def run(self) -> Path:
+        """The process that was started here last; see :mod:`runtime.node.rqlited.orphans`."""
+        return self.path / "run.json"
+
+    @property
+    def seal(self) -> Path:
+        """Which file the last clean stop left; see :mod:`runtime.node.rqlited.sealed_files`."""
+        return self.path / "seal.json"
+
+    @property
+    def anchor(self) -> Path:
+        """Where the file last agreed with the log; see :mod:`runtime.common.pages.log_check`."""
+        return self.path / "anchor.json"
+
+    @property
+    def compacted(self) -> Path:
+        """An empty file with the date that the log had after its last compaction; see
+        :mod:`runtime.node.history.remnants`."""
+        return self.path / "compacted"
+
+    @property
+    def scrubbed(self) -> Path:
+        """A file with the number of the page at which the scrub continues, and with the time of its
+        last step; see :mod:`runtime.node.rqlited.monitors.scrub`."""
+        return self.path / "scrubbed"
+
+    @property
+    def tls(self) -> Path:
+        """The database's TLS identity; see :mod:`runtime.node.rqlited.tls`."""
+        return self.path / "tls.pem"
+
+    @property
+    def users(self) -> Path:
+        """The credentials that rqlited accepts; see :mod:`runtime.node.rqlited.credentials`."""
+        return self.path / "users.json"
+
+    @cached_property
+    def suspect(self) -> Path:
+        """An empty file that exists while the replica's snapshot has to be verified; see
+        :mod:`runtime.node.rqlited.verification`."""
+        return self.path / "suspect"
+
+    @property
+    def unsynced(self) -> Path:
+        """An empty file that exists from before the snapshot is changed in place until it has been
+        synced; see :mod:`runtime.node.rqlited.verification`."""
+        return self.path / "unsynced"
+
+    @property
+    def witness(self) -> Path:
+        """Names the last snapshot that was known to be complete and durable; see
+        :mod:`runtime.node.rqlited.verification`."""
+        return self.path / "witness.json"
+
+    @cached_property
+    def rqlite(self) -> Path:
+        return self.path / "rqlite"
+
+    @property
+    def temporary(self) -> Path:
+        """The directory for the temporary files of this replica's rqlited, and of exports. It is
+        emptied before each start."""
+        return self.path / TEMPORARY
+
+    @cached_property
+    def database(self) -> Path:
+        return self.rqlite / "db.sqlite"
+
+    @property
+    def retained(self) -> Path:
+        """A hard link to the database file of the last clean stop. It exists only during a wake."""
+        return self.rqlite / "sealed.sqlite"
+
+    @property
+    def file_bytes(self) -> int:
+        """The size of the database file and its write-ahead log."""
+        return _size(self.database) + self.wal_bytes
+
+    @property
+    def restored_bytes(self) -> int:
+        """A byte count that grows while a start restores the snapshot to a scratch file, and
+        applies the log."""
+        return self.wal_bytes + sum(map(_size, self.rqlite.glob("rqlite-restore-*")))
+
+    @cached_property
+    def raft_log(self) -> Path:
+        return self.rqlite / "raft.db"
+
+    @property
+    def raft_log_bytes(self) -> int:
+        """The size of Raft's log; 0 if there is none. rqlited never makes it smaller."""
+        return _size(self.raft_log)
+
+    @cached_property
+    def wal(self) -> Path:
+        """SQLite's write-ahead log."""
+        return self.rqlite / "db.sqlite-wal"
+
+    @cached_property
+    def wal_index(self) -> Path:
+        """The index of that log, which SQLite's connections share."""
+        return self.rqlite / "db.sqlite-shm"
+
+    @property
+    def wal_bytes(self) -> int:
+        """The size of the write-ahead log; 0 if there is none."""
+        return _size(self.wal)
+
+    @property
+    def wal_state(self) -> WalState | None:
+        """The state of the write-ahead log, or None if it is missing or unreadable."""
+        try:
+            stat = self.wal.stat()
+        except OSError:
+            return None
+        return WalState(stat.st_size, stat.st_mtime_ns)
+
+    @property
+    def wal_empty(self) -> bool:
+        """Whether the write-ahead log is empty or missing. A stopped replica can be sealed only if
+        this is true (P34)."""
+        return self.wal_bytes == 0
+
+    @property
+    def bytes_to_copy(self) -> int:
+        """Disk space that a new replica may need: the whole Raft log, and at its first snapshot
+        each page three times (in the WAL, the database and the snapshot)."""
+        return self.raft_log_bytes + 3 * self.file_bytes
+
+    def drop_database(self) -> None:
+        """Free the space of a killed rqlited's database file now. The next start would delete it
+        anyway, and rebuild it from snapshot and log."""
+        for file in (self.wal, self.wal_index, self.database):
+            with contextlib.suppress(OSError):
+                file.unlink()
+
+
+@frozen
+class Aside:
+    """A replica that was set aside at ``since`` (Unix seconds)."""
+
+    files: ReplicaFiles
+    since: int
+
+    @property
+    def place(self) -> Path:
+        """The directory that contains this replica and nothing else."""
+        return self.files.path.parent
+
+
+class Directories:
+    """The replica directories below one data directory. Disk errors raise OSError."""
+
+    def __init__(self, data_dir: Path | str) -> None:
+        self.data_dir: Final = Path(data_dir).expanduser().absolute()
+        self.histories: Final = self.data_dir / ".history"
+        """The directory that has a subdirectory for each history; see
+        :mod:`runtime.node.history.directory`."""
+        self.history_scratch: Final = self.histories / ".scratch"
+        """The directory for history's temporary files. It is deleted at each start of the node."""
+        self.scratch: Final = self.data_dir / ".scratch"
+        """The directory in which transactions create their temporary files. Those have no names, so
+        it stays empty."""
+        self.moves = 0
+        """How many replicas this object has set aside."""
+
+    def prepare(self) -> None:
+        """Make the data directory, and check that it can be written. No other user of the machine
+        may enter it, whatever it allowed before. Raises :class:`DirectoryUnusable`."""
+        probe = self.data_dir / f".writable-{os.getpid()}"
+        try:
+            make_directory(self.data_dir)
+            # If the directory is a volume that belongs to root, root decides its mode.
+            with contextlib.suppress(PermissionError):
+                self.data_dir.chmod(0o700)
+            probe.write_bytes(b"torpor")
+            probe.unlink()
+            self.scratch.mkdir(exist_ok=True)
+            make_directory(self.histories)
+        except OSError as error:
+            raise DirectoryUnusable(
+                f"the data directory {self.data_dir} cannot be written "
+                f"({error.strerror or error}): "
+                "set node.data_dir to a directory of this user, or fix its owner, mode or disk"
+            ) from error
+
+    def replica(self, name: str, incarnation: str) -> ReplicaFiles:
+        """Return the paths of a replica, without touching the disk. Raises ValueError unless both
+        names match ``[a-z0-9_-]{1,255}``."""
+        for part in (name, incarnation):
+            if not _PART.fullmatch(part):
+                raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
+        return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
+
+    def prebuilt(self, incarnation: str) -> Path:
+        """Return the directory of a database's :mod:`runtime.node.history.prebuilds`."""
+        return self.history_scratch / incarnation
+
+    def create(
+        self, name: str, incarnation: str, node_id: str, generation: int = 1
+    ) -> ReplicaFiles:
+        """Create a replica's directory and marker. ``node_id`` includes the join stamp, so a
+        replica that rejoined does not match an older marker (P54). The caller must call
+        :func:`make_durable` before rqlited starts."""
+        files = self.replica(name, incarnation)
+        files.rqlite.mkdir(parents=True, exist_ok=True)
+        fields = {"incarnation": incarnation, "node_id": node_id, "generation": generation}
+        text = json.dumps({"format": _FORMAT, **fields})
+        # A marker that is lost before `make_durable` costs only a new bootstrap or join.
+        write_atomic(files.marker, text.encode(), durable=False)
+        return files
+
+    def generation(self, files: ReplicaFiles) -> int | None:
+        """Return the generation whose Raft state a directory has, or None if the directory has no
+        valid marker."""
+        number = (_marker(files.marker, files.incarnation) or {}).get("generation")
+        return number if isinstance(number, int) else None
+
+    def intact(self, files: ReplicaFiles, node_id: str | None = None) -> bool:
+        """Whether a restart may use this directory: its marker names this incarnation (and
+        ``node_id``, if given), and there is Raft state. If the marker is missing, torn or foreign,
+        or ``rqlite`` was wiped, it is not intact (P54)."""
+        try:
+            size = files.raft_log.stat().st_size
+        except (FileNotFoundError, NotADirectoryError):
+            return False
+        marker = _marker(files.marker, files.incarnation)
+        return size > 0 and marker is not None and node_id in (None, marker.get("node_id"))
+
+    def replicas(self) -> Iterator[ReplicaFiles]:
+        """Yield every replica directory. Other entries are not ours, and are ignored."""
+        return (self.replica(name, incarnation) for name, incarnation, _ in self._walk())
+
+    def _walk(self) -> Iterator[tuple[str, str, str]]:
+        """Yield the name, incarnation and path of each replica. They are plain strings, since
+        pathlib would take most of the time of a walk."""
+        try:
+            names = sorted(os.scandir(self.data_dir), key=lambda entry: entry.name)
+        except FileNotFoundError:
+            return
+        for entry in names:
+            if not _PART.fullmatch(entry.name) or not entry.is_dir(follow_symlinks=False):
+                continue
+            for below in sorted(os.scandir(entry.path), key=lambda entry: entry.name):
+                if _PART.fullmatch(below.name) and below.is_dir(follow_symlinks=False):
+                    yield entry.name, below.name, below.path
+
+    def with_run_record(self) -> list[ReplicaFiles]:
+        """Return the replicas that have a ``run.json``, and so were not stopped cleanly."""
+        return [
+            self.replica(name, incarnation)
+            for name, incarnation, path in self._walk()
+            if os.access(f"{path}/run.json", os.F_OK)
+        ]
+
+    def marked(self, with_raft_log: Container[str] = ()) -> list[tuple[str, str]]:
+        """Return the name and incarnation of each replica whose marker matches its directory. Only
+        these certainly belong to Torpor. The incarnations in ``with_raft_log`` are listed only if
+        they have Raft's log too."""
+        return [
+            (name, incarnation)
+            for name, incarnation, path in self._walk()
+            if _marker(f"{path}/marker", incarnation) is not None
+            and (incarnation not in with_raft_log or _exists(f"{path}/rqlite/raft.db"))
+        ]
+
+    def set_aside(self, files: ReplicaFiles, *, durable: bool = True) -> Path | None:
+        """Move a replica's directory into that of its history, under the time of the move. Returns
+        None if there is no such directory. Without ``durable``, the directories above its new place
+        are not synced, so a power cut may lose the replica."""
+        if not files.path.exists():
+            return None
+        aside = self.histories / files.incarnation / _ASIDE
+        aside.mkdir(parents=True, exist_ok=True)
+        target = Path(tempfile.mkdtemp(prefix=f"{int(clock.latest())}-", dir=aside), files.name)
+        if durable:
+            for directory in (aside, aside.parent, self.histories):
+                sync_directory(directory)
+        files.path.rename(target)
+        self.moves += 1
+        sync_directory(target.parent)
+        _left(files)
+        return target
+
+    def aside(self, incarnation: str = "*") -> list[Aside]:
+        """The replicas that were set aside. By default it lists every history's directory."""
+        return [
+            Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
+            for path in matching(self.histories, f"{incarnation}/{_ASIDE}/*/*")
+            if (since := path.parent.name.partition("-")[0]).isdecimal()
+        ]
+
+    def delete(self, files: ReplicaFiles) -> None:
+        """Durably delete a stopped replica's directory, if it is there. The marker goes last, so
+        that what a crash leaves is still found."""
+        if files.path.exists():
+            with suppress(FileNotFoundError):
+                shutil.rmtree(files.rqlite)
+            shutil.rmtree(files.path)
+            _left(files)
+            sync_directory(self.data_dir)
+
+
+def _left(files: ReplicaFiles) -> None:
+    try:
+        # This removes the directory of the name, if this was its last incarnation.
+        files.path.parent.rmdir()
+    except OSError:
+        sync_directory(files.path.parent)
+
+
+def _size(file: Path) -> int:
+    try:
+        return file.stat().st_size
+    except FileNotFoundError:
+        return 0
+
+
+def _exists(file: str) -> bool:
+    """Return whether a file exists. Unlike ``os.path.exists``, this raises OSError if a disk error
+    prevents the check."""
+    try:
+        os.stat(file)  # noqa: PTH116
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
+def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
+    """The fields of a replica's marker; None if it is missing, torn or that of another one."""
+    try:
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123
+            marker: Any = json.loads(file.read())
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return None
+    if not isinstance(marker, dict):
+        return None
+    fields = cast("dict[str, Any]", marker)
+    return fields if fields.get("incarnation") == incarnation else None
+
+
+def matching(directory: Path, pattern: str) -> list[Path]:
+    """``directory.glob(pattern)`` for a tree that changes meanwhile. Before Python 3.13,
+    ``Path.glob`` raises FileNotFoundError if a directory is deleted during the search."""
+    names = glob.iglob(pattern, root_dir=directory, recursive=True, include_hidden=True)  # noqa: PTH207
+    return [directory / name for name in names]
+
+
+def write_atomic(path: Path, data: bytes, *, durable: bool = True, private: bool = False) -> None:
+    """Replace a file, so that a crash or a power cut leaves either the old or the new contents.
+
+    Without ``durable`` nothing is synced, and a power cut may also leave the file empty or torn. A
+    caller that chooses this says in a comment what the loss costs. ``private`` creates the file
+    with mode 0600. Raises OSError."""
+    draft = path.with_name(path.name + ".new")
+    if private:
+        # Delete an old draft, because an existing file would keep its mode.
+        draft.unlink(missing_ok=True)
+    with open(draft, "wb", opener=_private if private else None) as file:
+        file.write(data)
+        if durable:
+            file.flush()
+            os.fsync(file.fileno())
+    draft.replace(path)
+    if durable:
+        sync_directory(path.parent)
+
+
+def _private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+def make_durable(files: ReplicaFiles) -> None:
+    """Force a replica's marker and the names that lead to it to the disk.
+    Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
+    its marker is missing (P54)."""
+    sync_file(files.marker)
+    for directory in (files.path, files.path.parent, files.path.parent.parent):
+        sync_directory(directory)
+
+
+def sync_file(path: Path) -> None:
+    """Force the contents of a file to the disk. Raises OSError."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+
+
+def sync_directory(path: Path) -> None:
+    """Force the names in a directory to the disk. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def sync_foreign_directory(path: Path) -> None:
+    """Sync a directory that may not be Torpor's own, unless this user may not read it, or its file
+    system is read-only. Raises OSError."""
+    try:
+        sync_directory(path)
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EROFS, errno.EINVAL):
+            raise
+
+
+def make_directory(path: Path, mode: int = 0o777) -> None:
+    """Create a directory and its missing parents durably. Its name is synced even if it exists,
+    because whoever created it may not have done that. Raises OSError."""
+    if not path.parent.exists():
+        make_directory(path.parent)
+    path.mkdir(mode, exist_ok=True)
+    sync_foreign_directory(path.parent)
+
+
+def sync_file_system(directory: Path) -> None:
+    """Force everything on the file system of a directory to the disk. Raises OSError."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+    finally:
+        os.close(descriptor)

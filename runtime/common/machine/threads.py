@@ -1,0 +1,45 @@
+"""Runs blocking work beside the node's event loop.
+
+Like the clocks (:mod:`runtime.common.machine.clock`), the threads are a parameter of the task that
+uses them, so a simulation can decide when each piece of work runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
+
+import trio
+
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+
+class Threads(NamedTuple):
+    """An implementation of :func:`run` and :func:`check_cancelled`."""
+
+    run: Callable[..., Awaitable[Any]]
+    check_cancelled: Callable[[], None]
+
+
+_OF_TRIO: Final = Threads(trio.to_thread.run_sync, trio.from_thread.check_cancelled)
+CURRENT: Final = ContextVar("threads", default=_OF_TRIO)
+
+
+async def run(
+    work: Callable[[*Arguments], T],
+    *arguments: *Arguments,
+    limiter: trio.CapacityLimiter | None = None,
+    abandon_on_cancel: bool = False,
+) -> T:
+    """Call ``work`` in a thread, and return its result. The options are those of
+    :func:`trio.to_thread.run_sync`."""
+    return await CURRENT.get().run(
+        work, *arguments, limiter=limiter, abandon_on_cancel=abandon_on_cancel
+    )
+
+
+def check_cancelled() -> None:
+    """Within the work of :func:`run`, raise :class:`trio.Cancelled` if its caller is cancelled."""
+    CURRENT.get().check_cancelled()

@@ -1,0 +1,135 @@
+"""Divides a limited resource of a worker fairly among tenants.
+
+Every pool of a worker is a :class:`Shares`: requests, the bytes of their bodies, sandboxes, exports
+and imports. A pool is divided first among applications, and then among the databases of each one.
+Nothing is reserved in advance. A holder may take more only while enough stays free, so a tenant
+that is alone gets most of a pool, and whoever takes much leaves room for the next one (dynamic
+thresholds, Choudhury and Hahne 1998). See ``specs/design/overload.md#fair-shares``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from typing import Final
+
+from runtime.common.requests.problems import ApiError
+
+Tenant = tuple[str, str]
+"""An application and the name of a database. The name is empty if no database is known, and is a
+pattern for a key that opens several."""
+Report = Callable[[Tenant, str], None]
+"""Notes that a tenant has reached its share of the pool with this name."""
+
+HELD_PER_FREE: Final = 32
+"""A holder leaves at least one unit free for every ``HELD_PER_FREE`` units that it has."""
+RESERVE: Final = 1 / 8
+"""The part of an application's room that only its light databases may take."""
+LIGHT: Final = 1 / 4
+"""A database is light while it has at most this fraction of what its application leaves unused."""
+
+
+class Shares:
+    """A pool of ``total`` units. ``what`` names the units for errors, in the plural. One database
+    never gets more than ``most`` of them, if that is given."""
+
+    def __init__(self, what: str, total: int, report: Report, most: int | None = None) -> None:
+        self.what, self.total = what, total
+        self._report = report
+        self._most = total if most is None else most
+        self.used = 0
+        self._of_app: dict[str, int] = {}
+        self._of_tenant: dict[Tenant, int] = {}
+        self._waiting: dict[Tenant, deque[asyncio.Future[None]]] = {}
+
+    def try_take(self, tenant: Tenant, amount: int = 1) -> bool:
+        """Take ``amount`` units if the tenant may have them now, and return whether it has."""
+        app = tenant[0]
+        of_app, held = self._of_app.get(app, 0) + amount, self._of_tenant.get(tenant, 0) + amount
+        if self.used + amount > self.total or held > self._most:
+            return False
+        room = (self.total - self.used - amount + of_app) * HELD_PER_FREE / (HELD_PER_FREE + 1)
+        unused = room - of_app
+        if held == 1:  # the first unit of a database, or even of its application
+            allowed = unused >= 0 or of_app == 1
+        else:
+            allowed = held <= unused * LIGHT or unused >= room * RESERVE + held / HELD_PER_FREE
+        if allowed:
+            self.used += amount
+            self._of_app[app], self._of_tenant[tenant] = of_app, held
+        return allowed
+
+    def take(self, tenant: Tenant, amount: int = 1) -> None:
+        """Take ``amount`` units, or raise :class:`ApiError` (``busy``)."""
+        if amount and not self.try_take(tenant, amount):
+            raise self.rejection(tenant)
+
+    def rejection(self, tenant: Tenant) -> ApiError:
+        """Return the error for a tenant that may take no more, and report the tenant."""
+        if tenant not in self._of_tenant:
+            return ApiError("busy", f"this gateway has too many {self.what}: retry later")
+        self._report(tenant, self.what)
+        who = "this database" if tenant[1] else "this application"
+        return ApiError("busy", f"{who} has reached its share of {self.what}: retry later")
+
+    @contextmanager
+    def held(self, tenant: Tenant) -> Generator[None]:
+        """Hold one unit. Raises :class:`ApiError` (``busy``)."""
+        self.take(tenant)
+        try:
+            yield
+        finally:
+            self.release(tenant)
+
+    async def wait(self, tenant: Tenant, deadline: float) -> None:
+        """Take one unit, and wait for it until this loop time. The tenant that has the least is
+        served first. Raises :class:`ApiError` (``busy``)."""
+        if tenant not in self._waiting and self.try_take(tenant):
+            return
+        given = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(tenant, deque()).append(given)
+        self._grant()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await given
+        except BaseException as error:
+            if not given.cancelled():
+                self.release(tenant)
+            if isinstance(error, TimeoutError):
+                raise self.rejection(tenant) from None
+            raise
+
+    def release(self, tenant: Tenant, amount: int = 1) -> None:
+        """Give back units that the tenant has taken."""
+        if not amount:
+            return
+        self.used -= amount
+        if of_app := self._of_app.pop(tenant[0]) - amount:
+            self._of_app[tenant[0]] = of_app
+        if held := self._of_tenant.pop(tenant) - amount:
+            self._of_tenant[tenant] = held
+        if self._waiting:
+            self._grant()
+
+    def _grant(self) -> None:
+        def holdings(tenant: Tenant) -> tuple[int, int]:
+            return self._of_app.get(tenant[0], 0), self._of_tenant.get(tenant, 0)
+
+        granted = True
+        while granted:
+            granted = False
+            for tenant in sorted(self._waiting, key=holdings):
+                waiters = self._waiting[tenant]
+                while waiters and waiters[0].cancelled():
+                    waiters.popleft()
+                if waiters and self.try_take(tenant):
+                    waiters.popleft().set_result(None)
+                    granted = True
+                    # Among tenants with equal holdings, this one now comes last.
+                    self._waiting[tenant] = self._waiting.pop(tenant)
+                if not waiters:
+                    del self._waiting[tenant]
+                if granted:
+                    break

@@ -1,0 +1,133 @@
+"""The settings for authentication (R36): API key digests, and issuers of JSON Web Tokens.
+
+A settings file never contains a secret, and errors do not echo what might be one."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from attrs import asdict, frozen
+
+from protocol.ids import DatabaseName, InvalidName
+from protocol.wire.records import SCOPES
+from runtime.common.settings.file import Value
+from runtime.common.settings.kinds import PATH, InvalidValue, Kind, list_of, quoted, switch, text_of
+
+_SHA256: Final = re.compile(r"[0-9a-f]{64}")
+_ALGORITHMS: Final = ("EdDSA", "HS256")
+
+
+@frozen
+class ApiKey:
+    """An accepted API key, identified by its SHA-256 in hex. The key itself is not stored."""
+
+    application: str
+    sha256: str
+    scope: str = "admin"
+
+
+@frozen
+class JwtIssuer:
+    """A trusted issuer. ``key_file`` has the PEM public key (EdDSA) or the secret (HS256)."""
+
+    algorithm: str
+    key_file: Path
+    audience: str
+    application_claim: str = "app"
+    scope_claim: str = "scope"
+    database_claim: str = "database"
+    require_database_claim: bool = False
+
+
+def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> Mapping[str, Value]:
+    entries = value.data
+    if not isinstance(entries, Mapping) or not needed <= set(entries) <= needed | optional:
+        more = f"; {' and '.join(sorted(optional))} may be there" if optional else ""
+        raise InvalidValue(f"{what} has exactly the entries {', '.join(sorted(needed))}{more}")
+    return entries
+
+
+def _one_of(value: Value, words: tuple[str, ...]) -> str:
+    if value.data not in words:
+        raise InvalidValue(f"{quoted(value)} is not one of {', '.join(words)}", value.location)
+    return str(value.data)
+
+
+def _read_key(value: Value) -> ApiKey:
+    entries = _entries(value, "an API key", {"application", "sha256"}, {"scope"})
+    application, digest = entries["application"], entries["sha256"]
+    try:
+        DatabaseName(text_of(application, "an application's name"), "any")
+    except InvalidName as error:
+        raise InvalidValue(str(error), application.location) from None
+    if not isinstance(digest.data, str) or not _SHA256.fullmatch(digest.data):
+        # The text is not repeated: somebody may have written the key itself, and errors end up in
+        # logs.
+        raise InvalidValue(
+            "sha256 is not the SHA-256 of a key: 64 hex digits, in quotes (never the key itself)",
+            digest.location,
+        )
+    scope = _one_of(entries["scope"], SCOPES) if "scope" in entries else "admin"
+    return ApiKey(application.written, digest.data, scope)
+
+
+def _read_keys(value: Value) -> tuple[ApiKey, ...]:
+    keys = list_of(_read_key, "API keys")(value)
+    if len({key.sha256 for key in keys}) < len(keys):
+        raise InvalidValue("one key is listed twice")
+    return keys
+
+
+def _write_keys(keys: tuple[ApiKey, ...]) -> str:
+    return _written(
+        [{"application": key.application, "sha256": key.sha256, "scope": key.scope} for key in keys]
+    )
+
+
+def _read_issuer(value: Value) -> JwtIssuer:
+    needed = {"algorithm", "key_file", "audience"}
+    names = {"application_claim", "scope_claim", "database_claim"}
+    optional = names | {"require_database_claim"}
+    entries = _entries(value, "an issuer of tokens", needed, optional)
+    claims = {
+        name: text_of(entries[name], "the name of a claim") for name in names if name in entries
+    }
+    required = entries.get("require_database_claim")
+    return JwtIssuer(
+        _one_of(entries["algorithm"], _ALGORITHMS),
+        PATH.read(entries["key_file"]),
+        text_of(entries["audience"], "the audience that tokens must name"),
+        **claims,
+        require_database_claim=required is not None and switch().read(required),
+    )
+
+
+def _write_issuers(issuers: tuple[JwtIssuer, ...]) -> str:
+    return _written([asdict(issuer) for issuer in issuers])
+
+
+def _written(entries: list[dict[str, Any]]) -> str:
+    texts = [
+        "{" + ", ".join(f"{name}: {_scalar(value)}" for name, value in entry.items()) + "}"
+        for entry in entries
+    ]
+    return "[" + ", ".join(texts) + "]"
+
+
+def _scalar(value: object) -> str:
+    return switch().write(value) if isinstance(value, bool) else f'"{value}"'
+
+
+API_KEYS: Final = Kind(
+    "list of {application, sha256, scope?}", _read_keys, _write_keys, collection=True
+)
+JWT_ISSUERS: Final = Kind(
+    "list of {algorithm, key_file, audience, application_claim?, scope_claim?, database_claim?, "
+    "require_database_claim?}",
+    list_of(_read_issuer, "issuers"),
+    _write_issuers,
+    collection=True,
+)

@@ -1,0 +1,34 @@
+"""Turns an :class:`Effect` into the changes that clients see."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from runtime.common.operations.changes import Change
+from runtime.common.sql.messages import SAFE_INTEGER, Effect
+
+_decode: Final = msgspec.json.Decoder(list[Change]).decode
+
+
+def listed_changes(effect: Effect) -> list[Change]:
+    """Return the recorded rows of an effect, and a ``reload`` for each table that has other
+    changes. Raises ``msgspec.DecodeError`` if a sandbox has made up the rows."""
+    # An update without columns stands for a row that was replaced by an equal one.
+    rows = [change for change in _decode(effect.rows or "[]") if change.row != {}]
+    # An index that only triggers have changed follows from the rows of its table.
+    indexes = effect.indexes if effect.direct or not effect.tables else []
+    return rows + [Change("reload", table) for table in (*effect.reload, *indexes)]
+
+
+def with_text_integers(change: Change) -> Change:
+    """Return a change in which the integers that a double cannot hold are texts."""
+
+    def convert(row: dict[str, Any] | None) -> dict[str, Any] | None:
+        return row and {
+            column: str(value) if type(value) is int and abs(value) > SAFE_INTEGER else value
+            for column, value in row.items()
+        }
+
+    return Change(change.op, change.table, *map(convert, (change.key, change.row, change.old)))

@@ -1,0 +1,294 @@
+"""Issues and checks JSON Web Tokens (RFC 7519), and reads the caller from them (R36, R90).
+
+- An issuer has one algorithm and one key of the right kind for it, both fixed when the worker
+  starts. So a token cannot choose how it is verified.
+- A token must be meant for us.
+- The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
+  and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
+  so they must have an expiry.
+- The cluster's tokens name their secret, and end only if a rotation says so.
+
+jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
+worker starts a tenth faster.
+"""
+
+from __future__ import annotations
+
+import hmac
+import importlib
+import math
+import secrets
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from attrs import evolve, frozen
+
+from protocol.ids import DatabaseName, InvalidName, check_pattern
+from protocol.wire.records import SCOPES
+from protocol.workers import Described
+from runtime.common.requests.calls import Caller
+from runtime.common.requests.problems import ApiError
+from runtime.common.trust.credentials import Issuer, TokenKey
+
+if TYPE_CHECKING:
+    import jwt
+
+LEAST_SECRET: Final = 32
+"""The shortest secret for HS256, in bytes (RFC 7518, 3.2)."""
+_LONGEST: Final = 8_192
+BY_TOKEN: Final = "jwt"
+"""Used in place of a key's id: an application's tokens with the same database claim have the
+limits of one key."""
+
+
+DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
+_AUDIENCE: Final = "torpor"
+_OWN: Final = Issuer("HS256", b"", _AUDIENCE, "app", "scope", require_database_claim=True)
+_OWN_CLAIMS: Final = ["aud", "database_id", "generation"]
+
+
+class BadKey(ValueError):
+    """A key file that does not fit its algorithm. The text is one line that says why."""
+
+
+class UnknownSecret(Exception):
+    """The token names a cluster secret that this node does not have, or not yet."""
+
+
+def unauthorized(detail: str) -> ApiError:
+    return ApiError("unauthorized", detail)
+
+
+def is_token(text: str) -> bool:
+    """Whether the text looks like a JSON Web Token, not like a key."""
+    return text.count(".") == 2
+
+
+def signing_key(secret: bytes) -> bytes:
+    """The key of the cluster's own tokens. It reveals nothing of the cluster's ``secret``."""
+    return hmac.digest(secret, b"torpor tokens 1", "sha256")
+
+
+def verification_key(algorithm: str, data: bytes) -> Any:
+    """Return the key that verifies signatures. Raises :class:`BadKey` if ``data`` does not fit the
+    algorithm. Above all, this check prevents a public key from being used as an HS256 secret."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+    from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
+    if algorithm == "EdDSA":
+        try:
+            key = load_pem_public_key(data)
+        except ValueError:
+            raise BadKey("it is not a public key in PEM (openssl pkey -pubout makes one)") from None
+        if not isinstance(key, Ed25519PublicKey):
+            raise BadKey("EdDSA needs an Ed25519 key (openssl genpkey -algorithm ed25519)")
+        return key
+    if b"-----BEGIN" in data:
+        raise BadKey("it holds a key in PEM, but HS256 needs a shared secret")
+    if len(data) < LEAST_SECRET:
+        raise BadKey(
+            f"a secret for HS256 must have at least {LEAST_SECRET} bytes (openssl rand -hex 32)"
+        )
+    return data
+
+
+@frozen
+class Verified:
+    """A token whose signature and times are valid. ``expires``: Unix seconds."""
+
+    caller: Caller
+    expires: float
+    generation: int = 0
+    """The token generation in which the token was issued. It applies only if ``caller.incarnation``
+    is set."""
+    secret: str = ""
+    """The id of the cluster secret that has signed it, under the same condition."""
+
+
+class Tokens:
+    """Issues and verifies tokens. ``wall`` returns the Unix time. ``keys`` are the cluster's own
+    signing keys, and are empty if there is no cluster."""
+
+    def __init__(
+        self,
+        issuers: tuple[Issuer, ...],
+        wall: Callable[[], float],
+        keys: tuple[TokenKey, ...] = (),
+    ) -> None:
+        if issuers:
+            # Import the library now, so that the first request with a token does not wait for it.
+            importlib.import_module("jwt")
+        self._issuers = [
+            (issuer, verification_key(issuer.algorithm, issuer.key)) for issuer in issuers
+        ]
+        self._keys = keys
+        self._wall = wall
+
+    def use(self, keys: tuple[TokenKey, ...]) -> None:
+        """Replace the cluster's own keys."""
+        self._keys = keys
+
+    def issue(
+        self,
+        app: str,
+        name: str,
+        database: Described,
+        scope: str,
+        lifetime_s: float | None,
+        row_limit: int = 0,
+    ) -> tuple[str, int | None]:
+        """Sign a token for one database. Returns it, and its expiry in Unix seconds, or None."""
+        import jwt
+
+        now = self._wall()
+        expires = None if lifetime_s is None else math.ceil(now + lifetime_s)
+        claims = {
+            "aud": _AUDIENCE,
+            "iat": int(now),
+            "jti": secrets.token_urlsafe(9),  # two equal tokens would reach each other's sessions
+            "app": app,
+            "scope": scope,
+            "database": name,
+            "database_id": database.incarnation,
+            "generation": database.token_generation,
+        }
+        claims |= {"row_limit": row_limit} if row_limit else {}
+        timed = claims if expires is None else claims | {"exp": expires}
+        own = self._keys[-1]
+        headers = {"secret": own.secret} if own.secret else None
+        return jwt.encode(timed, own.key, _OWN.algorithm, headers), expires
+
+    def verified(self, token: str) -> Verified:
+        """Verify a token's signature and times, and return its caller. Revocation is not checked
+        here. Raises :class:`ApiError` and :class:`UnknownSecret`."""
+        if len(token) > _LONGEST:
+            raise unauthorized(f"the token is longer than {_LONGEST} characters")
+        import jwt
+
+        try:
+            header = jwt.get_unverified_header(token)
+        except jwt.InvalidTokenError:
+            raise unauthorized("the token is malformed") from None
+        own = next(
+            (own_key for own_key in self._keys if own_key.secret == header.get("secret", "")), None
+        )
+        if own is None and "secret" in header:
+            raise UnknownSecret
+        issuers = self._issuers if own is None else [*self._issuers, (_OWN, own.key)]
+        candidates = [
+            candidate for candidate in issuers if candidate[0].algorithm == header.get("alg")
+        ]
+        if not candidates:
+            raise unauthorized("the token's algorithm is not listed in security.jwt")
+        problem: ApiError | None = None
+        for (
+            issuer,
+            key,
+        ) in candidates:  # several while a key is being replaced, or for several audiences
+            try:
+                claims = jwt.decode(
+                    token,
+                    key,
+                    algorithms=[issuer.algorithm],
+                    audience=issuer.audience,
+                    options={
+                        "require": _OWN_CLAIMS if issuer is _OWN else ["exp", "aud"],
+                        "verify_exp": False,
+                        "verify_nbf": False,
+                        "verify_iat": False,
+                    },
+                )
+            except jwt.InvalidTokenError as error:
+                if problem is None or not isinstance(error, jwt.InvalidSignatureError):
+                    problem = _token_error(error, issuer)
+                continue
+            verified = self._from_claims(claims, issuer)
+            if issuer is not _OWN or own is None:
+                return verified
+            self.check_secret(own.secret)
+            expires = min(verified.expires, own.until or math.inf)
+            return evolve(verified, expires=expires, secret=own.secret)
+        assert problem is not None
+        raise problem
+
+    def check_secret(self, secret: str) -> None:
+        """Raise :class:`ApiError` if the tokens of the cluster secret with this id have ended."""
+        for key in self._keys:
+            if key.secret == secret and key.until and self._wall() >= key.until:
+                raise unauthorized(
+                    "a rotation of the cluster secret has ended the token: get a new one"
+                )
+
+    def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> Verified:
+        """Read the application and scope from a token with a valid signature."""
+        expires = _time(claims, "exp") if "exp" in claims else math.inf
+        if self._wall() >= expires:
+            raise unauthorized("the token has expired")
+        if "nbf" in claims and self._wall() < _time(claims, "nbf"):
+            raise unauthorized("the token is not valid yet")
+        app = claims.get(issuer.application_claim)
+        try:
+            DatabaseName.internal_of(app if isinstance(app, str) else "", "any")
+        except InvalidName:
+            raise unauthorized(
+                f"the token's claim {issuer.application_claim!r} names no application"
+            ) from None
+        scope = claims.get(issuer.scope_claim)
+        named = [
+            known_scope
+            for known_scope in SCOPES
+            if isinstance(scope, str) and known_scope in scope.split()
+        ]
+        if not named:
+            raise unauthorized(
+                f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"
+            )
+        if issuer.require_database_claim and issuer.database_claim not in claims:
+            raise unauthorized(f"the token lacks the claim {issuer.database_claim!r}")
+        databases = claims.get(issuer.database_claim, "*")
+        try:
+            check_pattern(databases if isinstance(databases, str) else "")
+        except InvalidName:
+            raise unauthorized(
+                f"the token's claim {issuer.database_claim!r} names no database and no pattern"
+            ) from None
+        incarnation, generation = "", 0
+        if issuer is _OWN:
+            incarnation, generation = claims["database_id"], claims["generation"]
+        row_limit = claims.get("row_limit", 0)
+        if type(row_limit) is not int or not 0 <= row_limit < 2**31:
+            raise unauthorized("the token's claim 'row_limit' must be a number of rows")
+        if row_limit and named[-1] == "admin":
+            raise unauthorized("a token with the claim 'row_limit' cannot have the scope admin")
+        caller = Caller(
+            str(app),
+            named[-1],
+            BY_TOKEN,
+            databases=databases,
+            incarnation=incarnation,
+            row_limit=row_limit,
+        )
+        return Verified(caller, expires, generation)
+
+
+def _time(claims: dict[str, Any], name: str) -> float:
+    """Return the claim ``name`` in Unix seconds. Raises :class:`ApiError` if it is not a
+    NumericDate (RFC 7519)."""
+    value = claims[name]
+    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < 2**63:
+        raise unauthorized(f"the token's claim {name!r} must be a time in Unix seconds")
+    return float(value)
+
+
+def _token_error(error: jwt.InvalidTokenError, issuer: Issuer) -> ApiError:
+    import jwt
+
+    if isinstance(error, jwt.MissingRequiredClaimError):
+        return unauthorized(f"the token lacks the claim {error.claim!r}")
+    if isinstance(error, jwt.InvalidAudienceError):
+        return unauthorized(f"the token is for another audience than {issuer.audience!r}")
+    if isinstance(error, jwt.InvalidSignatureError):
+        return unauthorized(
+            "the token was signed neither by this cluster nor by a key of security.jwt"
+        )
+    return unauthorized("the token is malformed")

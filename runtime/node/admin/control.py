@@ -1,0 +1,268 @@
+"""Receives the operations of all features, from the control socket and from the gateway's workers.
+It validates, authorizes and audits each, and has its handler run it.
+
+The socket is in the node's data directory. Only the node's own user may open it (mode 0600, in a
+directory that the node owns), and is an operator. Each connection has one request and one answer,
+both bounded. A wrong request gets an answer that names the error, and never harms the node.
+
+A request is one line of JSON, ``{"do": "status"}``; the answer is one line, ``{"ok": …}`` or
+``{"error": "…", "problem": TYPE}``. A page of a listing also has ``"cursor"``, with which the next
+page is requested. A gateway worker sends the same requests as frames, with the identity of their
+caller.
+
+A request that changes something goes to the engine as an input like any other, so the flight
+recorder has it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import socket
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import structlog
+import trio
+
+from runtime.common.channel import frames
+from runtime.common.operations import declaration as operations
+from runtime.common.operations.declaration import OPERATOR, A, Identity, Operation, Rejected, Target
+from runtime.common.operations.registry import OPERATIONS
+from runtime.node.services.audit import AuditLog
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Page, Request
+from torpor.cli.rpc import SOCKET, short
+from torpor.node_names import with_names
+
+LINE: Final = max(operation.body_bytes for operation in OPERATIONS.values())
+"""The most bytes that a request may have."""
+CONNECTIONS: Final = 32
+READ_S: Final = 30.0
+"""Seconds for a request to arrive."""
+_AUDITED_S: Final = 2.0
+"""Seconds for which a response waits until its entry in the audit log has reached the disk."""
+
+log = structlog.stdlib.get_logger("control")
+
+
+class _Pending(NamedTuple):
+    operation: Operation[Any]
+    request: Request
+    scope: trio.CancelScope
+
+
+class Control:
+    """The server of the operations. ``respond`` sends a frame to the worker with a number."""
+
+    def __init__(
+        self, node: LocalNode, audit: AuditLog, respond: Callable[[int, frames.ToWorker], object]
+    ) -> None:
+        self._node, self._audit, self._send = node, audit, respond
+        self._frames = trio.open_memory_channel[frames.Operate](math.inf)
+        """The requests of gateway workers. The channel needs no bound of its own, because each
+        worker limits its requests to the node."""
+        self._pending: dict[int, _Pending] = {}
+        """Those requests by their numbers, until they are answered."""
+
+    async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve until cancelled. Raises OSError when the socket cannot be made."""
+        data_dir = self._node.data_dir
+        path = data_dir / SOCKET
+        # This node holds the directory's lock, so the process that made the socket has ended.
+        path.unlink(missing_ok=True)
+        server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        try:
+            with short(data_dir) as directory:
+                # Bind under a mask: between a bind and a chmod anyone could connect.
+                mask = os.umask(0o177)
+                try:
+                    server.bind(f"{directory}/{SOCKET}")
+                finally:
+                    os.umask(mask)
+            server.listen(CONNECTIONS)
+            server.setblocking(False)
+            slots = trio.CapacityLimiter(CONNECTIONS)
+
+            async def serve_connection(stream: trio.SocketStream) -> None:
+                async with slots, stream:
+                    with (
+                        trio.move_on_after(READ_S) as scope,
+                        contextlib.suppress(trio.BrokenResourceError),
+                    ):
+                        await stream.send_all(await self._reply(stream, scope) + b"\n")
+
+            listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(trio.serve_listeners, serve_connection, [listener])
+                task_status.started()
+                async for frame in self._frames[1]:
+                    nursery.start_soon(self._respond, frame)
+        finally:
+            server.close()
+            path.unlink(missing_ok=True)
+
+    async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
+        try:
+            given = await _line(stream)
+            do, sent_at = given.pop("do", None), given.pop("sent_at", None)
+            operation = OPERATIONS.get(str(do))
+            if operation is None:
+                raise Rejected(f"{do!r} is not known; there are {', '.join(sorted(OPERATIONS))}")
+            scope.deadline = trio.current_time() + operation.timeout_s
+            sent_at = sent_at if isinstance(sent_at, float) else 0.0
+            answer = await self._perform(operation, given, Request(OPERATOR, "", sent_at))
+            if isinstance(answer, Page):
+                return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
+            return json.dumps({"ok": answer}, default=_plain).encode()
+        except Exception as error:  # noqa: BLE001 (logged there)
+            rejected = self._rejection(error)
+            return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
+
+    def from_gateway(self, frame: frames.Operate | frames.Abandoned | frames.Audited) -> None:
+        """Take a worker's request, its notice that a client has left, or its audit entry."""
+        if isinstance(frame, frames.Operate):
+            caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
+            request = Request(caller, frame.request_id, frame.sent_at, frame.address)
+            operation = OPERATIONS[frame.operation]
+            self._pending[frame.request] = _Pending(operation, request, trio.CancelScope())
+            self._frames[0].send_nowait(frame)
+        elif isinstance(frame, frames.Abandoned):
+            if pending := self._pending.get(frame.request):
+                pending.request.is_abandoned = True
+                if pending.operation.waits:  # Unlike a change, a long poll can end at any point.
+                    pending.scope.cancel()
+        else:
+            caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
+            self._audit.record(
+                caller,
+                frame.operation,
+                given,
+                frame.outcome,
+                frame.request_id,
+                address=frame.address,
+                count=frame.count,
+                is_change=frame.is_change,
+            )
+
+    async def _respond(self, frame: frames.Operate) -> None:
+        operation, request, scope = self._pending[frame.request]
+        # No response is needed after the timeout, because the worker has its own deadline.
+        with scope, trio.move_on_after(operation.timeout_s):
+            try:
+                given = msgspec.json.decode(frame.arguments)
+                answer = await self._perform(operation, given, request)
+                responses = _in_frames(frame, _body(operation, request.caller, answer))
+            except Exception as error:  # noqa: BLE001 (logged there)
+                rejected = self._rejection(error)
+                responses = [
+                    frames.Answer(frame.request, rejected.problem, str(rejected), rejected.limit)
+                ]
+            for response in responses:
+                self._send(frame.worker, response)
+        del self._pending[frame.request]
+
+    def _rejection(self, error: Exception) -> Rejected:
+        """Turn any error into a rejection for the caller. An unexpected error is logged for the
+        operator, because a bug in a view must not end the node."""
+        if isinstance(error, Rejected):
+            detail = with_names(str(error), self._node.names.shown())
+            return Rejected(detail, error.problem, limit=error.limit)
+        log.error("control request failed", exc_info=error)
+        return Rejected("the node could not answer; see its log", "internal-error")
+
+    async def _perform(
+        self, operation: Operation[Any], given: Mapping[str, Any], request: Request
+    ) -> Any:
+        """Validate, authorize, run and audit one request. Raises :class:`Rejected`."""
+        target = None
+        if operation.access == "database":
+            target = _validated(given, Target)
+            given = {
+                key: value for key, value in given.items() if key not in Target.__struct_fields__
+            }
+        arguments = _validated(given, operation.takes)
+        if operation.audited is not None:
+            request.audited = operation.audited(arguments)
+        outcome = "unknown"
+        try:
+            arguments = operations.authorized(operation, request.caller, arguments)
+            if target is not None:
+                self._resolve(target, arguments.database, request)
+            answer = await self._node.call(operation, arguments, request)
+            outcome = "ok"
+            return answer
+        except Rejected as rejected:
+            outcome = "unknown" if rejected.problem == "members-unheard" else rejected.problem
+            raise
+        finally:
+            if (operation.changes or operation.reveals_data) and operation.audited is not None:
+                self._audit.record(
+                    request.caller,
+                    operation.name,
+                    request.audited,
+                    outcome,
+                    request.id,
+                    address=request.address,
+                    is_change=not operation.reveals_data,
+                )
+                with trio.move_on_after(_AUDITED_S):
+                    await self._audit.stored()
+
+    def _resolve(self, target: Target, name: str, request: Request) -> None:
+        """Add to the request the database that it is for. Raises :class:`Rejected`."""
+        which = {"app": target.app, "name": name, "incarnation": target.incarnation}
+        request.audited = which | request.audited
+        request.idempotency_key = target.idempotency_key
+        request.resolved = self._node.record(target.app, name, target.incarnation)
+
+
+def _validated(given: Mapping[str, Any], kind: type[A]) -> A:
+    try:
+        return msgspec.convert(given, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise Rejected(f"the request is not understood: {error}", "bad-request") from None
+
+
+def _body(operation: Operation[Any], caller: Identity, answer: Any) -> bytes:
+    """The body of an HTTP response. Only an operator sees more than the documented members, since
+    the others name nodes, addresses and ports."""
+    cursor = None
+    if isinstance(answer, Page):
+        answer, cursor = answer.rows, answer.cursor or None
+    if caller.scope != "operator":
+        kind: Any = operation.gives
+        answer = msgspec.convert(answer, list[kind] if operation.many else kind)
+    return msgspec.json.encode(
+        {"items": answer, "next_cursor": cursor} if operation.many else answer
+    )
+
+
+def _in_frames(request: frames.Operate, body: bytes) -> list[frames.Operated]:
+    """Cut the body of a response into pieces that fit into a frame each."""
+    size = frames.FRAME_BYTES // 2
+    return [
+        frames.Operated(request.request, body[at : at + size], more=at + size < len(body))
+        for at in range(0, len(body), size)
+    ]
+
+
+def _plain(value: object) -> Any:
+    if not isinstance(value, msgspec.Struct):
+        raise TypeError(f"a {type(value).__name__} has no JSON")
+    return msgspec.to_builtins(value)
+
+
+async def _line(stream: trio.SocketStream) -> dict[str, Any]:
+    data = b""
+    while not data.endswith(b"\n"):
+        more = await stream.receive_some()
+        data += more
+        if not more or len(data) > LINE:
+            raise Rejected(f"a request is one line of JSON, of at most {LINE >> 20} MiB")
+    try:
+        return msgspec.json.decode(data, type=dict[str, Any])
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        raise Rejected("a request is one JSON object on one line") from None

@@ -1,0 +1,157 @@
+"""Notices that a database may have changed, and lets the requests go on that wait for that.
+
+It reads no database, and watches only the applications that somebody has followed on this node. The
+signs are a change of the database's record, and of the write-ahead log of its replica here. A
+database that is awake on other nodes only may change at any time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import takewhile
+from typing import Final
+
+import trio
+
+from protocol import limits
+from protocol.report import views
+from protocol.wire.records import Record
+from runtime.common.machine import randomness
+from runtime.common.machine.directories import WalState
+from runtime.node.rqlited.running import Run
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+
+RUNNING_POLL_S: Final = 0.02
+"""The interval between two checks while a request waits for a database that runs here."""
+IDLE_POLL_S: Final = 0.1
+"""The interval while requests wait only for others. A resume or a wake takes about as long."""
+AGAIN_S: Final = 1.0
+"""Each sign is repeated after this time, because a write appears in the log just before it can be
+read, and on another member later still. A database on other nodes is named at this interval."""
+
+Name = tuple[str, str]
+"""An application and a database. An empty database name stands for all of the application."""
+
+
+class Activity(Service):
+    """``running`` returns this node's rqlited processes."""
+
+    def __init__(self, node: LocalNode, running: Callable[[], tuple[Run, ...]]) -> None:
+        self._state, self._running = node.state, running
+        self._process, self._sequence = randomness.name(), 0
+        self._changed: dict[str, dict[str, int]] = {}
+        """For each followed application, the sequence number of each database's last sign. The
+        newest comes last."""
+        self._names: dict[str, Name] = {}
+        """The watched databases by incarnation, since a dropped one has no record any more."""
+        self._logs: dict[Run, WalState | None] = {}
+        self._again: dict[str, float] = {}
+        """When the sign of each incarnation is repeated, by trio's clock."""
+        self._waiting: dict[Name, set[trio.Event]] = {}
+        self._wanted = trio.Event()
+        node.on_record.append(self._on_record)
+
+    @property
+    def token(self) -> str:
+        """Names this moment, for :meth:`since`. Only this process knows it."""
+        return f"{self._process}.{self._sequence}"
+
+    def since(self, app: str, token: str) -> list[str] | None:
+        """Return the databases that have shown a sign since a token, or None for a foreign one."""
+        process, _, sequence = token.partition(".")
+        if process != self._process or not sequence.isdecimal() or app not in self._changed:
+            return None
+        self._poll()
+        signs = reversed(self._changed[app].items())
+        return [name for name, _ in takewhile(lambda sign: sign[1] > int(sequence), signs)]
+
+    def watch_all(self, app: str) -> list[str]:
+        """Begin to watch an application's databases, and return their names."""
+        records, _ = views.page(self._state, f"{app}/", "", limits.BOUNDLESS)
+        self._changed.setdefault(app, {})
+        for record in records:
+            self.watch(record)
+        return [*dict.fromkeys(record.creation.name for record in records)]
+
+    def watch(self, record: Record) -> None:
+        """Begin to watch one database."""
+        if record.incarnation not in self._names:
+            self._names[record.incarnation] = record.creation.app, record.creation.name
+            if record.phase == "active":
+                self._again[record.incarnation] = trio.current_time() + AGAIN_S
+
+    async def wait(self, name: Name, deadline: float, missed: Callable[[], bool]) -> None:
+        """Return at the next sign of this database or application, at ``deadline`` on trio's clock,
+        or when the node stops. ``missed`` returns whether a sign has come already."""
+        event, waiters = trio.Event(), self._waiting.setdefault(name, set())
+        waiters.add(event)
+        self._wanted.set()
+        try:
+            if not missed():
+                with trio.move_on_at(deadline):
+                    await event.wait()
+        finally:
+            waiters.remove(event)
+            if not waiters:
+                del self._waiting[name]
+
+    def last_sign(self, name: Name) -> int:
+        """Return a number that grows with each sign of a watched database."""
+        return self._changed.setdefault(name[0], {}).get(name[1], 0)
+
+    async def run(self) -> None:
+        """Look for signs while requests wait, until cancelled."""
+        while True:
+            if not self._waiting:
+                self._wanted = trio.Event()
+                await self._wanted.wait()
+            self._poll()
+            if self._state.may_exit:
+                self._release(*self._waiting)
+            runs = any(self._is_awaited(run) for run in self._watched_runs() if not run.paused)
+            await trio.sleep(RUNNING_POLL_S if runs else IDLE_POLL_S)
+
+    def _watched_runs(self) -> Iterator[Run]:
+        return (run for run in self._running() if run.spec.incarnation in self._names)
+
+    def _is_awaited(self, run: Run) -> bool:
+        app, name = self._names[run.spec.incarnation]
+        return (app, name) in self._waiting or (app, "") in self._waiting
+
+    def _poll(self) -> None:
+        before, self._logs = self._logs, {run: run.wal_state for run in self._watched_runs()}
+        for run, state in self._logs.items():
+            if state != before.get(run):
+                self._sign(run.spec.incarnation, again=True)
+        now, local = trio.current_time(), {run.spec.incarnation for run in self._logs if run.ready}
+        for incarnation in [key for key, due in self._again.items() if due <= now]:
+            record = self._state.records.get(incarnation)
+            remote = record is not None and record.phase == "active" and incarnation not in local
+            del self._again[incarnation]
+            self._sign(incarnation, again=remote)
+
+    def _on_record(self, incarnation: str) -> None:
+        record = self._state.records.get(incarnation)
+        if record is not None and record.creation.app in self._changed:
+            self.watch(record)
+        if incarnation in self._names:
+            self._sign(incarnation, again=record is not None)
+            if record is None:
+                del self._names[incarnation]
+                self._again.pop(incarnation, None)
+
+    def _sign(self, incarnation: str, *, again: bool) -> None:
+        app, name = self._names[incarnation]
+        self._sequence += 1
+        signs = self._changed.setdefault(app, {})
+        signs.pop(name, None)
+        signs[name] = self._sequence
+        if again:
+            self._again[incarnation] = trio.current_time() + AGAIN_S
+        self._release((app, name), (app, ""))
+
+    def _release(self, *names: Name) -> None:
+        for name in names:
+            for event in self._waiting.get(name, ()):
+                event.set()

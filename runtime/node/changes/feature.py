@@ -1,0 +1,25 @@
+"""Builds the services of the change feed."""
+
+from __future__ import annotations
+
+from runtime.common.machine.directories import Directories
+from runtime.node.changes.activity import Activity
+from runtime.node.changes.feed import Feed
+from runtime.node.changes.log import Logs
+from runtime.node.history.service import Histories
+from runtime.node.rqlited.supervisor import Supervisor
+from runtime.node.services.local_node import LocalNode
+
+
+def add_changes(
+    node: LocalNode,
+    *,
+    directories: Directories,
+    supervisor: Supervisor,
+    histories: Histories,
+    secret: bytes,
+) -> None:
+    """Add the services to the node. For ``secret``, see :class:`Feed`."""
+    activity = Activity(node, supervisor.running)
+    logs = Logs(directories, histories, supervisor.run_of)
+    node.add(activity, Feed(node, histories, logs, activity, secret))

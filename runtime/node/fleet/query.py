@@ -1,0 +1,163 @@
+"""Answers one page of a query across databases. The client follows the cursor, so no work outlives
+a request."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections import defaultdict
+from fnmatch import fnmatchcase
+from typing import Final
+
+import msgspec
+import trio
+
+from protocol import limits
+from protocol.cluster.known_nodes import majority
+from protocol.report import views
+from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.common.operations import fleet as operations
+from runtime.common.operations.declaration import Rejected
+from runtime.common.operations.fleet import DatabaseRows
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Statement
+from runtime.common.sql.normalization import normalized
+from runtime.common.sql.plans import Plan
+from runtime.common.sql.sets import MigrationSet, set_of
+from runtime.common.tasks.fleet import Query, QueryFinding
+from runtime.node.migrations.store import SetStore
+from runtime.node.scans.scanner import Scanner
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Request, Service, handles
+
+AT_A_TIME: Final = 50
+"""The most databases that are read together. Their results are held in memory."""
+SHARED_BYTES: Final = 512 << 10
+"""The limit for each result of databases that are read together. A database with a larger result
+is read again by itself, so that a request never holds more than one large result."""
+PAGE_BYTES: Final = 2 << 20
+"""A page takes no further result once it has this size."""
+PAGE_S: Final = 2.0
+"""A page takes no further databases after this time, so that its client can show progress."""
+
+
+class FleetQuery(Service):
+    """``max_result`` is the largest result of one database, in bytes of JSON."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        store: SetStore,
+        scanner: Scanner[Query, QueryFinding],
+        *,
+        max_result: int,
+    ) -> None:
+        self._node = node
+        self._store = store
+        self._scanner = scanner
+        self._max_result = max_result
+
+    @handles(operations.QUERY_ALL)
+    async def query_all(self, given: operations.QueryAll, request: Request) -> operations.Results:
+        request.audited["sql"] = normalized([Statement(given.sql, lexer.verb(given.sql))]).shape
+        state = self._node.state
+        if not given.app:
+            raise Rejected("an operator key has no application: name one as `app`", "bad-request")
+        # A node that is cut off would miss new databases, and read others as they were before.
+        if state.syncing or len(self._node.live()) < majority(len(state.known)):
+            raise Rejected("this node reaches no majority of its cluster: retry", "unavailable")
+        await self._store.load()
+        records = _matching(state, given.app, given.match)
+        del records[: bisect_right(records, given.cursor, key=lambda record: record.creation.name)]
+
+        items = await self._page(given, records[: given.limit])
+        cursor = items[-1].database if len(items) < len(records) else None
+        return operations.Results(items, len(records), cursor)
+
+    async def _page(self, given: operations.QueryAll, records: list[Record]) -> list[DatabaseRows]:
+        """Return the results of the first of these databases, as many as fit into a page."""
+        items: list[DatabaseRows] = []
+        size = 0
+        until = trio.current_time() + PAGE_S
+        # Results that do not fit into the page are discarded, and computed again for the next one.
+        # So read only as many databases as are likely to fit. A later page begins with a single
+        # one, because large results may have ended the page before it.
+        count = 1 if given.cursor else AT_A_TIME
+        while len(items) < len(records) and trio.current_time() < until:
+            batch = records[len(items) : len(items) + count]
+            is_shared = len(batch) > 1 and self._max_result > SHARED_BYTES
+            findings = await self._run(
+                given, batch, SHARED_BYTES if is_shared else self._max_result
+            )
+            for record, finding in zip(batch, findings, strict=True):
+                complete = finding
+                if finding.too_large and is_shared:
+                    (complete,) = await self._run(given, [record], self._max_result)
+                items.append(_rows(record.creation.name, complete))
+                size += len(complete.result) + len(complete.error) + len(record.creation.name)
+                if size >= PAGE_BYTES:
+                    return items
+            likely_to_fit = (PAGE_BYTES - size) * len(items) // size
+            count = min(AT_A_TIME, likely_to_fit + 1)
+        return items
+
+    async def _run(
+        self, given: operations.QueryAll, records: list[Record], result_bytes: int
+    ) -> list[QueryFinding]:
+        """Return a finding for each of these databases, in their order. Each is read with the
+        migrations that its next statement would apply."""
+        sets = self._store.of_app.get(given.app, ())
+        by_set = defaultdict[int, list[Record]](list)
+        findings: dict[str, QueryFinding] = {}
+        for record in records:
+            if record.phase == "quarantined":
+                findings[record.creation.name] = QueryFinding(error="it is quarantined")
+            else:
+                found = set_of(sets, record.creation.name)
+                by_set[-1 if found is None else sets.index(found)].append(record)
+        for place, members in by_set.items():
+            migrations = MigrationSet("") if place < 0 else sets[place]
+            plan = migrations.plan if migrations.target else Plan()
+            query = Query(
+                given.sql,
+                msgspec.to_builtins(given.args),
+                plan,
+                migrations.target,
+                given.timeout,
+                result_bytes,
+                big_integers_as_text=given.big_integers == "text",
+            )
+            report = await self._scanner.run(members, query)
+            findings |= {finding.database: finding for finding in report.databases}
+        dropped = QueryFinding(error="it was dropped meanwhile")
+        return [findings.get(record.creation.name, dropped) for record in records]
+
+
+def _matching(state: NodeState, app: str, match: str) -> list[Record]:
+    """Return a record for each name that matches, in their order. It is a quarantined one only if
+    the name has no other."""
+    records, _ = views.page(state, f"{app}/{re.split(r'[*?[]', match)[0]}", "", limits.BOUNDLESS)
+    by_name: dict[str, Record] = {}
+    for record in records:
+        name = record.creation.name
+        if fnmatchcase(name, match) and not (name in by_name and record.phase == "quarantined"):
+            by_name[name] = record
+    return [*by_name.values()]
+
+
+class _Result(msgspec.Struct):
+    columns: list[str]
+    types: list[str]
+    collations: list[str]
+    rows: msgspec.Raw
+
+
+def _rows(name: str, finding: QueryFinding) -> DatabaseRows:
+    if finding.error:
+        return DatabaseRows(name, error=finding.error)
+    try:
+        result = msgspec.json.decode(finding.result, type=_Result)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return DatabaseRows(name, error="its member gave no result")
+    return DatabaseRows(name, result.columns, result.types, result.collations, result.rows)

@@ -1,0 +1,538 @@
+"""Copies this node's Raft logs and snapshots into its histories. It needs no message and no leader.
+
+The engine requests that at each sleep. While a database is awake it happens around each snapshot,
+which is the only thing that cuts a log (H2), and in each sweep of the retention. So a write itself
+costs nothing more. The work runs in threads: hashing, compression and the disk release the
+interpreter's lock.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Final, TypeVar
+
+import msgspec
+import structlog
+import trio
+
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
+from protocol.wire.records import Generation, LogEnd, Origin, Position
+from runtime.common.machine import clock, threads
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.reserve import DiskReserve
+from runtime.common.pages import boltdb
+from runtime.common.pages.snapshot_files import snapshot_bytes, snapshot_index
+from runtime.node.history import comparison
+from runtime.node.history.compaction import CHECKPOINT_ENTRIES, Growth
+from runtime.node.history.directory import History, last_entry, log_writes, write_of
+from runtime.node.history.errors import Damaged, Gap, HistoryError, ReplayFailed
+from runtime.node.history.locks import Locks
+from runtime.node.history.segment import HISTORY_ID, Segment, Write
+from runtime.node.history.timeline import Step
+from runtime.node.rqlited import raft_log
+from runtime.node.rqlited.bootstrap import LOWEST_INDEX
+from runtime.node.rqlited.http import RqliteError
+from runtime.node.rqlited.running import Run
+
+T = TypeVar("T")
+
+THREADS: Final = 8
+"""The number of threads for short work. Work on whole databases has as many again."""
+CHECKPOINT_S: Final = 300.0
+"""An awake database gets no checkpoint until it has had writes for so long, or
+``CHECKPOINT_ENTRIES``. Otherwise a bulk load would read the whole file again and again."""
+BEFORE_SNAPSHOT_S: Final = 2.0
+"""The longest that the snapshot of a small database waits for the archiver."""
+KEPT_AT_REST: Final = 64
+"""The archived entries that the log of a hibernating replica keeps. A database hibernates with a
+snapshot only if all members have all entries, so no member needs older ones."""
+_DURING_SNAPSHOT_S: Final = 0.25
+_STATUS_S: Final = 2.0
+_COMMITTED_BYTES: Final = 4 << 20
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """How far one member can serve a database's history, and where the writes in its log end."""
+
+    generation: int
+    committed: int
+    """The index up to which the member's history and log are known to be committed."""
+    last_write: int | None
+    """An index after which the member's log has no write. It is None if the member has lost its
+    log, or cannot read it."""
+    running: bool
+
+
+class Archiver:
+    """Adds segments to this node's histories. ``state`` is only read, and the nursery ``tasks``
+    outlives the callers. ``keep_s`` is the retention in seconds. Methods raise
+    :class:`HistoryError` and OSError."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        reserve: DiskReserve,
+        run_of: Callable[[str], Run | None],
+        tasks: trio.Nursery,
+        keep_s: float,
+    ) -> None:
+        self._state, self._directories, self._reserve = state, directories, reserve
+        self._run_of, self._tasks, self._keep_s = run_of, tasks, keep_s
+        self._threads = trio.CapacityLimiter(THREADS)
+        self._long_threads = trio.CapacityLimiter(THREADS)
+        self._compared_bytes = 0
+        """The disk space that the comparisons in progress may take."""
+        self._held_snapshots: list[str] = []
+        """The incarnation of each task that needs a replica's snapshot to stay as it is."""
+        self.log_lock: Final = Locks()
+        """Held while the log is copied."""
+        self.files_lock: Final = Locks()
+        """Held by whoever builds on files that retention might delete, and by retention."""
+        self.growth: Final = Growth()
+        self.on_segment: list[Callable[[str, Segment], None]] = []
+        """Callbacks that get a history's id and each segment that this node adds to it."""
+        self.on_gap: Callable[[str], None] = lambda _: None
+        self.on_archived: Callable[[str, Position], None] = lambda _, __: None
+        """Is called when the archiver has archived writes of an awake database on its own
+        initiative."""
+
+    def history(self, history: str) -> History:
+        """Return the local history with this id. Raises ValueError for an id that could lead out of
+        the directory."""
+        if not HISTORY_ID.fullmatch(history):
+            raise ValueError(f"{history[:64]!r} cannot be the id of a history")
+        return History(self._directories.histories / history, self.growth.listed)
+
+    async def thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """Run short blocking work in a thread. A cancellation waits for the thread, so a lock that
+        the caller holds covers all of the work."""
+        return await threads.run(work, *arguments, limiter=self._threads)
+
+    async def long_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        """Like :meth:`thread`, for work that grows with the database. It uses other threads, so it
+        never holds up a snapshot."""
+        return await threads.run(work, *arguments, limiter=self._long_threads)
+
+    def cutoff(self) -> int:
+        """The beginning of the retention window, in Unix nanoseconds."""
+        return max(0, clock.earliest_ns() - round(self._keep_s * 1e9))
+
+    def announce(self, history: str, *new: Segment | None) -> None:
+        for segment in new:
+            if segment is not None and segment.kind != "idle":
+                for subscriber in self.on_segment:
+                    subscriber(history, segment)
+
+    def discard(self, history: History, error: Damaged) -> None:
+        """Take a damaged segment out, and have it replaced from another member."""
+        log.error("segment damaged", incarnation=history.id, because=str(error))
+        history.discard(error.segment)
+        self.on_gap(history.id)
+
+    def files(self, internal: str, incarnation: str, generation: int) -> ReplicaFiles | None:
+        """Return the replica's files, or None unless its directory holds this generation."""
+        files = self._directories.replica(internal, incarnation)
+        return files if self._directories.generation(files) == generation else None
+
+    # Generations.
+
+    def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+        """See :class:`protocol.effects.BeginGeneration`."""
+        self._linked(incarnation, self.history(incarnation).begin(generation))
+        files = self._directories.replica(internal, incarnation)
+        older = (self._directories.generation(files) or generation.number) < generation.number
+        if older and self._run_of(incarnation) is None:
+            # This runs on the event loop. A majority has the end of the old log in its history.
+            self._directories.set_aside(files, durable=False)
+
+    def superseded(self, files: ReplicaFiles, current: int) -> bool:
+        """Whether a replica that was set aside is of a generation before ``current``, and history
+        durably has all of its log. It blocks, and raises nothing."""
+        history = self.history(files.incarnation)
+        with suppress(HistoryError, OSError):
+            if not files.witness.exists():
+                return False  # It may have diverged, and have rows that history cannot rebuild.
+            if (number := self._directories.generation(files) or current) < current:
+                term, index = last_entry(files)
+                if history.timeline().holds(Origin(history.id, Position(number, index), term)):
+                    history.sync()
+                    return True
+        return False
+
+    def delete_superseded(self, incarnation: str, current: int) -> None:
+        """Delete the replicas that are :meth:`superseded`. It blocks."""
+        for aside in self._directories.aside(incarnation):
+            if self.superseded(aside.files, current):
+                shutil.rmtree(aside.place, ignore_errors=True)
+                self._directories.moves += 1
+
+    async def link(self, incarnation: str) -> None:
+        """Make sure that a member's history has the link of its record's generation. So a link need
+        not be forced to the disk, and a member that joins has one too."""
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            return
+        generation, history = replica.record.generation, self.history(incarnation)
+        if not generation.evicted or history.path.exists():
+            async with self.log_lock(incarnation):
+                self._linked(incarnation, await self.thread(history.begin, generation))
+
+    def _linked(self, incarnation: str, link: Segment | None) -> None:
+        self.announce(incarnation, link)
+        if link is not None and link.end is not None and link.origin.history:
+            # A new member has fetched only the origin and the end, so its history has a gap.
+            self.on_gap(incarnation)
+
+    async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
+        """See :class:`protocol.effects.ReadLogEnd`. None: this node has no entry of it."""
+        await self.link(incarnation)
+        async with self.log_lock(incarnation):
+            if (files := self.files(internal, incarnation, generation)) is None:
+                return None
+            return await self.thread(self.history(incarnation).keep_tail, files, generation)
+
+    # Writes and checkpoints.
+
+    async def archive(
+        self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
+    ) -> list[Segment]:
+        """See :class:`protocol.effects.Archive`. The replica may run."""
+        await self.link(incarnation)
+        history, position = self.history(incarnation), Position(generation, through)
+
+        def copy(files: ReplicaFiles | None) -> tuple[list[Segment], bool]:
+            if files is None:
+                if history.timeline().archived(generation) < through:
+                    raise Gap(f"this node has no Raft log that reaches {position}")
+                return [], True
+            new = history.archive(files, generation, through)
+            if any(segment.kind == "checkpoint" for segment in new):
+                return new, False
+            return new, not new or history.timeline().holds(Origin(incarnation, position))
+
+        async with self.log_lock(incarnation):
+            files = self.files(internal, incarnation, generation)
+            new, complete = await self.thread(copy, files)
+        self.announce(incarnation, *new)
+        if not complete:
+            self.on_gap(incarnation)
+        if files is not None and (checkpoint or not complete):
+            await self._checkpoint(files, generation)
+        return new
+
+    async def archive_committed(
+        self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
+    ) -> tuple[int, int]:
+        """Archive up to ``through``, or further if the files show that more is committed. Returns
+        that index, and one after which the log has no write."""
+        files = self.files(internal, incarnation, generation)
+        timeline = await self.thread(self.history(incarnation).timeline)
+        through = max(through, timeline.archived(generation), snapshot_index(files) if files else 0)
+        await self.archive(internal, incarnation, generation, through, checkpoint)
+        if files is None or not files.raft_log_bytes:
+            return through, through
+        if (last_write := await self.thread(_last_write, files, through)) is None:
+            raise HistoryError(f"the Raft log of {files.name} cannot be read")
+        return through, last_write
+
+    async def first_write_time(self, replica: Replica, after: Position) -> float | None:
+        """When the first change after a position was made, in Unix seconds: a write in the history
+        or the log, committed or not, or the beginning of a generation. None: there is none."""
+        history, generation = self.history(replica.incarnation), replica.record.generation.number
+
+        def find() -> int | None:
+            timeline = history.timeline()
+            for segment in timeline.published():
+                if segment.history != history.id or segment.position <= after:
+                    continue
+                first = after.index if segment.generation == after.generation else 0
+                if segment.kind in ("writes", "tail"):
+                    for write in history.writes(Step(segment, first, segment.through)):
+                        return write.time
+                elif segment.kind == "link" or (
+                    segment.kind == "checkpoint"
+                    and not timeline.covers(segment.generation, first, segment.through)
+                ):
+                    return segment.time
+            files = self.files(replica.internal, replica.incarnation, generation)
+            if files is None or not files.raft_log_bytes or after.generation > generation:
+                return None
+            known = after.index if after.generation == generation else 0
+            entry = next(_write_entries(files, max(known, timeline.archived(generation))), None)
+            write = None if entry is None else write_of(entry)
+            return None if write is None else write.time
+
+        try:
+            found = await self.thread(lambda: history.read(find))
+        except boltdb.Unreadable as error:
+            raise HistoryError(str(error)) from None
+        return None if found is None else found / 1e9
+
+    async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
+        if self._reserve.spare() < files.file_bytes:
+            return  # Skip the checkpoint, because the remaining disk space is needed for writes.
+        store = self.history(files.incarnation).checkpoint
+        with self._holding_snapshot(files):
+            async with self.files_lock(files.incarnation):
+                checkpoint = await self.long_thread(store, files, generation, self.cutoff())
+                self.announce(files.incarnation, checkpoint)
+
+    @contextmanager
+    def _holding_snapshot(self, files: ReplicaFiles) -> Generator[None]:
+        self._held_snapshots.append(files.incarnation)
+        try:
+            yield
+        finally:
+            self._held_snapshots.remove(files.incarnation)
+
+    def holds_snapshot(self, run: Run) -> bool:
+        """Return whether a checkpoint is being made of the replica's snapshot, or is about to be.
+        rqlited changes that file in place, so another snapshot would discard the checkpoint."""
+        return run.files.incarnation in self._held_snapshots
+
+    async def applied(self, files: ReplicaFiles) -> int:
+        """Return the highest index that this member knows to be committed (H1). If rqlited does not
+        respond, its last report counts, because a reader may have been given that position."""
+        if (run := self._run_of(files.incarnation)) is None:
+            return snapshot_index(files)
+        if run.ready:
+            with suppress(RqliteError):
+                run.known_committed = await run.applied_index(_STATUS_S)
+                return run.known_committed
+        return max(snapshot_index(files), run.known_committed)
+
+    async def archive_running(self, incarnations: Iterable[str]) -> None:
+        """Archive the logs of those of these databases that run here. A database with few writes
+        may stay awake for months without a snapshot, and writes expire only from segments. Errors
+        are logged."""
+        for incarnation in filter(self._run_of, incarnations):
+            if self._reserve.shortage():
+                return
+            try:
+                await self.progress(incarnation, archive=True)
+            except (HistoryError, OSError) as error:
+                log.warning("log not archived", incarnation=incarnation, because=str(error))
+
+    async def progress(self, incarnation: str, *, archive: bool = False) -> Progress | None:
+        """Return this member's progress, or None if this node is not a member. With ``archive``,
+        all that it knows to be committed is archived durably first."""
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            return None
+        internal, generation = replica.internal, replica.record.generation
+        number, committed, last_write = generation.number, generation.index, 0
+        if (files := self.files(internal, incarnation, number)) is None:
+            await self.link(incarnation)
+        else:
+            # A sleep without a seal takes no snapshot, but archives what was applied.
+            earlier = await self.thread(
+                lambda: self.history(incarnation).timeline().archived(number)
+            )
+            committed = max(committed, earlier, await self.applied(files))
+            if archive:
+                await self.archive(internal, incarnation, number, committed, False)
+                # A bookmark may name a position in an idle range, which is not durable by itself.
+                await self.thread(self.history(incarnation).sync)
+            if files.raft_log_bytes:
+                last_write = await self.thread(_last_write, files, committed)
+        run = self._run_of(incarnation)
+        intact = replica.membership.lost in ("", "unhealthy")
+        return Progress(number, committed, last_write if intact else None, run is not None)
+
+    async def committed(self, incarnation: str, after: Position) -> tuple[list[Write], Position]:
+        """The writes after a position that this member knows to be committed, up to a few MiB, and
+        the position that they reach. A position of an earlier generation means the beginning of
+        the present one. Raises :class:`Gap` if this node lacks the first of them."""
+        if (replica := self._state.replicas.get(incarnation)) is None:
+            raise Gap("this node has no replica of the database")
+        generation, history = replica.record.generation, self.history(incarnation)
+        number = generation.number
+        first = after.index if after.generation == number else generation.index
+        if after.generation > number or not (
+            files := self.files(replica.internal, incarnation, number)
+        ):
+            return [], after
+        if archived := is_behind_snapshot(files, first):
+            through = snapshot_index(files)
+            await self.archive(replica.internal, incarnation, number, through, False)
+        elif (await self.thread(last_entry, files))[1] <= first:
+            # Return early, so that an idle database costs rqlited no request.
+            return [], Position(number, first)
+        else:
+            # The log of a member that has joined begins after the first snapshot.
+            first = max(first, LOWEST_INDEX)
+            through = max(first, await self.applied(files))
+
+        def read() -> tuple[list[Write], Position]:
+            found, size = list[Write](), 0
+            source = partial(history.between, number) if archived else partial(log_writes, files)
+            for write in source(first, through):
+                found.append(write)
+                if (size := size + len(write.command)) >= _COMMITTED_BYTES:
+                    return found, Position(number, write.index)
+            return found, Position(number, through)
+
+        return await self.thread(lambda: history.read(read) if archived else read())
+
+    # Before a start.
+
+    async def archived(self, files: ReplicaFiles) -> int:
+        """Return the highest Raft index that history has of this replica's generation."""
+        timeline = await self.thread(self.history(files.incarnation).timeline)
+        return timeline.archived(self._directories.generation(files) or 0)
+
+    async def compare(self, files: ReplicaFiles) -> None:
+        """Run :func:`comparison.compare`. A history that lacks the snapshot's position has no
+        writes to compare, so that is only logged."""
+        history = self.history(files.incarnation)
+        generation = self._directories.generation(files) or 0
+        # The copy has a write-ahead log while writes are replayed into it.
+        needed = 2 * snapshot_bytes(files)
+        self._compared_bytes += needed
+        try:
+            has_room = self._reserve.spare() >= self._compared_bytes
+            await self.archive(files.name, history.id, generation, snapshot_index(files), False)
+            async with self.files_lock(history.id):
+                compare = partial(comparison.compare, has_room=has_room)
+                await self.long_thread(compare, history, files, generation, threads.check_cancelled)
+        except (ReplayFailed, ValueError) as error:
+            # History has the writes, so the snapshot must not pass. The next start tries again.
+            raise OSError(f"its snapshot cannot be compared with its history: {error}") from None
+        except HistoryError as error:
+            log.warning("snapshot not compared", database=files.name, because=str(error))
+        finally:
+            self._compared_bytes -= needed
+
+    # Around each snapshot (H2).
+
+    async def before_snapshot(self, run: Run, kept: int) -> int:
+        """Archive the log before a snapshot cuts it, and return how many entries the snapshot has
+        to keep. That is ``kept``, or more if the archiver is still behind: half of ``kept`` is a
+        margin for the entries that arrive meanwhile. A replica that is about to hibernate gets no
+        more entries, and keeps little more than those that are not archived.
+
+        rqlited changes its only snapshot in place. Until that is synced, the history and the rest
+        of the log are the only durable copy of the database, whatever ``history.keep`` is."""
+        files, generation = run.files, self._directories.generation(run.files)
+        # Below the reserve nothing is archived, so the log keeps all that history lacks. It may
+        # take only half of the reserve for that, because deletes need the rest.
+        if generation is None or 2 * self._reserve.free() < self._reserve.wanted:
+            return kept
+        history = self.history(files.incarnation)
+
+        def has_to_catch_up() -> bool:
+            timeline = history.timeline()
+            archived = timeline.archived(generation)
+            if is_behind_snapshot(files, archived):
+                return True
+            if not timeline.holds(Origin(history.id, Position(generation, archived))):
+                return True
+            return raft_log.end_of(files)[1] - archived > kept // 2
+
+        def unarchived_entries() -> int:
+            if archived := history.timeline().archived(generation):
+                history.sync()  # Links and ranges without writes are not durable by themselves.
+            return raft_log.end_of(files)[1] - archived
+
+        if await self.thread(has_to_catch_up):
+            self._tasks.start_soon(self._catch_up, run, generation, done := trio.Event())
+            with trio.move_on_after(BEFORE_SNAPSHOT_S + run.snapshot_extra_s / 2):
+                await done.wait()
+        left = await self.thread(unarchived_entries)
+        if run.quiet:
+            return left + min(kept, KEPT_AT_REST)
+        self._tasks.start_soon(self._during_snapshot, run, generation)
+        # Few large entries are kept for the sake of followers. An only replica has none, and
+        # nobody could fill a gap in its history.
+        margin = kept // 2 if run.spec.replicated else max(kept // 2, raft_log.BATCH)
+        return max(kept, left + margin)
+
+    async def _during_snapshot(self, run: Run, generation: int) -> None:
+        """Go on archiving while a slow snapshot runs. The log is cut at the end of the snapshot,
+        and by then more entries may have arrived than the margin allows for."""
+        await trio.sleep(_DURING_SNAPSHOT_S)
+        while run.snapshot_lock.locked():
+            await self._catch_up(run, generation, trio.Event())
+            await trio.sleep(_DURING_SNAPSHOT_S)
+
+    def after_snapshot(self, run: Run) -> None:
+        generation = self._directories.generation(run.files)
+        # Skip a database that is going to sleep. The engine requests its archiving later, when the
+        # members have compared their files.
+        if generation and not run.quiet and not self._reserve.shortage():
+            self._tasks.start_soon(self._after_snapshot, run, generation)
+
+    async def _catch_up(self, run: Run, generation: int, done: trio.Event) -> None:
+        try:
+            if not self._reserve.shortage():
+                applied = (await run.http.store(_STATUS_S)).fsm_index
+                await self._archive_awake(run, generation, applied)
+        except (RqliteError, HistoryError, OSError) as error:
+            log.warning("log not archived", database=run.files.name, because=str(error))
+        finally:
+            done.set()
+
+    async def _archive_awake(self, run: Run, generation: int, through: int) -> None:
+        files = run.files
+        new = await self.archive(files.name, files.incarnation, generation, through, False)
+        if any(segment.kind != "idle" for segment in new):
+            self.on_archived(files.incarnation, Position(generation, through))
+
+    async def _after_snapshot(self, run: Run, generation: int) -> None:
+        files, history = run.files, self.history(run.files.incarnation)
+        try:
+            with self._holding_snapshot(files):
+                position = Position(generation, snapshot_index(files))
+                await self._archive_awake(run, generation, position.index)
+                if await self.thread(_checkpoint_due, history, files, position, self.cutoff()):
+                    await self._checkpoint(files, generation)
+        except (HistoryError, OSError) as error:
+            log.warning("log not archived", database=files.name, because=str(error))
+
+    async def compact(self, history: History, position: Position, cutoff: int) -> None:
+        """Make a checkpoint from history itself; see :meth:`History.compact`."""
+        async with self.files_lock(history.id):
+            poll = threads.check_cancelled
+            self.announce(
+                history.id, await self.long_thread(history.compact, position, cutoff, poll)
+            )
+
+
+def is_behind_snapshot(files: ReplicaFiles, index: int) -> bool:
+    """Return whether the replica's snapshot may have writes after this index. Those must not be
+    read from the log, which may be cut there, or have entries that the leader has replaced (H1).
+    The snapshot with which a new database starts has no writes."""
+    return max(index, LOWEST_INDEX) < snapshot_index(files)
+
+
+def _checkpoint_due(history: History, files: ReplicaFiles, position: Position, cutoff: int) -> bool:
+    """Return whether an awake replica's snapshot, which has this position, gets a checkpoint."""
+    try:
+        plan = history.timeline().plan(Origin(history.id, position))
+    except Gap:
+        return True
+    own = [step for step in plan.steps if step.segment.history == history.id and step.segment.time]
+    has_waited = bool(own) and (
+        sum(step.through - step.after for step in own) >= CHECKPOINT_ENTRIES
+        or own[0].segment.time < clock.now_ns() - CHECKPOINT_S * 1e9
+    )
+    return has_waited and not history.suffices(plan, snapshot_bytes(files), cutoff)
+
+
+def _write_entries(files: ReplicaFiles, after: int) -> Iterator[boltdb.Entry]:
+    """The log's writes after an index, committed or not."""
+    for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
+        if entry.write() is not None:
+            yield entry
+
+
+def _last_write(files: ReplicaFiles, after: int) -> int | None:
+    try:
+        return max((entry.index for entry in _write_entries(files, after)), default=after)
+    except (OSError, boltdb.Unreadable):
+        return None

@@ -1,0 +1,184 @@
+"""Reads the prefix of another cluster, to rebuild that cluster. It never writes there, so the other
+cluster may still be running."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from protocol.wire.records import ApiKey, AppLimit, Origin
+from runtime.node.history.bucket.catalog import Catalog, Database, Profile
+from runtime.node.history.bucket.encryption import BucketError, Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.prefix import Prefix, Serial, by_history, merged
+from runtime.node.history.directory import History
+from runtime.node.history.segment import HISTORY_ID, write_entries
+from runtime.node.history.timeline import Timeline
+
+_WITH_CLUSTER: Final = re.compile(r"(.+)/([0-9a-f]{32})")
+_LISTERS: Final = 8
+_RESTORED: Final = "restored"
+
+
+class Address(msgspec.Struct, frozen=True):
+    """Where a cluster's prefix is, and the secret that opens it."""
+
+    url: str
+    cluster: str
+    secret: bytes
+    """See :attr:`Secret.joined`."""
+
+    def __repr__(self) -> str:
+        return f"{self.url}/{self.cluster}"
+
+    def open(self) -> Prefix:
+        return Prefix(Objects(self.url, self.cluster, Secret.split(self.secret)))
+
+
+class Survey(msgspec.Struct):
+    """What a prefix can restore."""
+
+    databases: list[tuple[Database, Origin]] = []
+    """The databases that can be restored, each with its newest position."""
+    keys: list[ApiKey] = []
+    """The API keys that are not revoked."""
+    limits: list[AppLimit] = []
+    profile: Profile | None = None
+    dropped: dict[str, float] = {}
+    """Incarnation → when it was dropped, in Unix seconds."""
+    newest: float = 0.0
+    """The time of the last write, in Unix seconds."""
+    losses: list[str] = []
+    """What the prefix should have and lacks, one line each."""
+    gaps: dict[str, str] = {}
+    """By incarnation, the losses of those databases that can be restored only up to a gap."""
+
+
+def locate(url: str, secret: Secret) -> Address:
+    """The cluster at ``url``, which ends with its id unless it is the only one there. Raises
+    :class:`BucketError`."""
+    clusters = _backups(Objects(url, "", secret))
+    if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
+        return Address(named[1], named[2], secret.joined)
+    if len(clusters) == 1:
+        return Address(url, clusters[0], secret.joined)
+    if not clusters:
+        raise BucketError(f"no cluster has a backup in {url}; give the history.url that it had")
+
+    def shown(cluster: str) -> str:
+        objects = Objects(url, cluster, secret)
+        times = [
+            stored.time for folder in ("catalog", "journal") for stored in objects.list(folder)
+        ]
+        origin = "".join(f", restored from {old.stem}" for old in objects.list(_RESTORED))
+        return f"{url}/{cluster} (last changed {utc(max(times, default=0))}{origin})"
+
+    raise BucketError(f"choose one of these clusters: {', '.join(map(shown, clusters))}")
+
+
+def _backups(bucket: Objects) -> list[str]:
+    """The clusters in a bucket. The prefix of a restore that was cut off has no catalog."""
+    return [cluster for cluster in bucket.clusters() if bucket.of_cluster(cluster).list("catalog")]
+
+
+def mark_restored(new: Objects, old: str) -> None:
+    """Note in a cluster's prefix that it was restored from the cluster ``old``."""
+    new.put(f"{_RESTORED}/{old}", [])
+
+
+def successors(old: Objects) -> list[str]:
+    """The clusters in the same bucket that were restored from this one. It reads only names, so
+    their secrets may differ. Raises :class:`BucketError`."""
+    others = map(old.of_cluster, _backups(old))
+    return [new.cluster for new in others if old.cluster in {m.stem for m in new.list(_RESTORED)}]
+
+
+def utc(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
+
+
+def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
+    """Make ``directory`` a copy of the journal, with a :class:`History` for each database. Returns
+    the journal's changes of the catalog, and its serials. Raises :class:`BucketError` and
+    OSError."""
+    shutil.rmtree(directory, ignore_errors=True)
+    changes, serials = Catalog(), list[Serial]()
+    for _, entry in prefix.batches(prefix.journal()):
+        changes.merge(entry.catalog)
+        serials += entry.serials
+        for history, ranges in by_history(entry.ranges).items():
+            if HISTORY_ID.fullmatch(history):
+                History(directory / history).create()
+                for entry_range in merged(ranges):
+                    write_entries(directory / history, *entry_range)
+    return changes, serials
+
+
+def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
+    """Describe each journal object that a later one names as its predecessor, but that is neither
+    present nor compacted."""
+    there = {(serial.node, serial.number) for serial in serials}
+    return [
+        f"the journal lacks what the node …{node} wrote at {utc(number / 1e9)}"
+        for node, number in sorted({(serial.node, serial.previous) for serial in serials} - there)
+        if number > compacted.get(node, 0)
+    ]
+
+
+def survey(
+    prefix: Prefix, scratch: Path, advance: Callable[[int], object], *, parallel: bool = True
+) -> Survey:
+    """Find the newest position of each database. ``advance(1)`` is called for each. ``scratch`` is
+    a directory to use. With ``parallel`` it starts threads, for which the process's exit waits.
+    Raises :class:`BucketError` and OSError."""
+    from concurrent.futures import ThreadPoolExecutor
+
+    # If the secret is wrong, reading the catalog raises an error here.
+    if not prefix.catalog()[1] and not prefix.unreadable:
+        objects = prefix.objects
+        raise BucketError(f"{objects.url}/{objects.cluster} has no catalog, so it is not a backup")
+    catalog, serials = spool(prefix, scratch)
+    # Read the catalog after the journal, because the journal is compacted into it.
+    catalog.merge(prefix.catalog()[0])
+    found = Survey(
+        keys=[api_key for api_key in catalog.keys.values() if not api_key.revoked],
+        limits=[*catalog.limits.values()],
+        profile=next(iter(catalog.profiles.values()), None),
+        dropped=catalog.dropped,
+        losses=[
+            f"{because}, so writes, databases, keys or revocations may be missing"
+            for because in (*prefix.unreadable.values(), *_missing(serials, catalog.compacted))
+        ],
+    )
+    named = catalog.named()
+    for key in catalog.databases.keys() - named.keys():
+        other = catalog.databases[key]
+        found.losses.append(f"{other.app}/{other.name} existed twice, and {key} is left out")
+    with ThreadPoolExecutor(_LISTERS) as pool:
+        listings = (pool.map if parallel else map)(prefix.listing, named)
+        for (key, database), listed in zip(named.items(), listings, strict=True):
+            # Follow the links instead of taking the highest position. After a recovery, the journal
+            # may also have writes of the lost majority that are no part of the present.
+            timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
+            name, head = f"{database.app}/{database.name}", timeline.head()
+            own = [segment for segment in timeline.segments if segment.history == key]
+            last = max(
+                [database.start, *(segment.position for segment in own if segment.kind != "idle")]
+            )
+            if head is None:
+                found.losses.append(f"{name} has no complete history, and is left out")
+            else:
+                found.databases.append((database, Origin(key, head)))
+                times = [segment.time / 1e9 for segment in own if segment.position <= head]
+                found.newest = max([found.newest, *times])
+                if head < last:
+                    found.gaps[key] = f"{name} had reached {last}, but has a gap after {head}"
+                    found.losses.append(found.gaps[key])
+            advance(1)
+    return found

@@ -1,0 +1,127 @@
+"""Measures how far the bucket is behind this node's logs.
+
+The lag is the age of the oldest write, in a local Raft log or history, that the bucket is not known
+to have. It is read from those files, and compared with the engine's durable receipts, so a restart
+does not reset it. What this process has sent since can only lower it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import trio
+
+from protocol.state.node import NodeState
+from protocol.state.replica import Replica
+from protocol.wire.records import Position
+from runtime.common.machine import clock
+from runtime.node.history.archiver import Archiver
+from runtime.node.history.bucket.journal import Journal
+from runtime.node.history.errors import HistoryError
+
+NOTHING: Final = Position(0, 0)
+_POLL_S: Final = 1.0
+_STALE_S: Final = 30.0
+"""A measurement that is older than this says nothing about the present."""
+
+
+class Lag:
+    """Runs in the node's event loop. ``state`` is only read.
+
+    Args:
+        uploaded: The position of a history up to which this node has uploaded all segments.
+        live: The nodes that are live.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        archiver: Archiver,
+        journal: Journal,
+        uploaded: Callable[[str], Position],
+        live: Callable[[], set[str]],
+    ) -> None:
+        self._state, self._archiver, self._journal = state, archiver, journal
+        self._uploaded, self._live = uploaded, live
+        self.oldest: float | None = None
+        """When the oldest write that the bucket may lack was made, in Unix seconds, or None if
+        there is no such write."""
+        self._unknown, self._measured = "", 0.0
+        self._reached: dict[str, Position] = {}
+        self._found: dict[str, tuple[object, float | None]] = {}
+        """The last result for each replica, with the facts that it depends on."""
+
+    @property
+    def unknown(self) -> str:
+        """Why ``oldest`` does not count, or an empty string."""
+        if clock.monotonic() > self._measured + _STALE_S or not self._measured:
+            return "the logs have not been compared with the bucket"
+        return self._unknown
+
+    async def run(self) -> None:
+        """Measure the lag every second, until cancelled."""
+        while True:
+            await self._measure()
+            await trio.sleep(_POLL_S)
+
+    async def _measure(self) -> None:
+        state, times, unknown = self._state, list[float](), self._unobserved()
+        # Only these replicas can be ahead of the bucket. Every other replica has a complete
+        # receipt.
+        without_receipt = state.uploads.keys() | state.awake
+        for known in (self._reached, self._found, self._journal.spans):
+            for incarnation in known.keys() - without_receipt:
+                del known[incarnation]
+        for incarnation in sorted(without_receipt):
+            replica = state.replicas.get(incarnation)
+            if replica is None or replica.membership.lost == "missing":
+                continue
+            try:
+                if (oldest := await self._oldest(replica)) is not None:
+                    times.append(oldest)
+            except (HistoryError, OSError) as error:
+                unknown = f"the log of {replica.record.creation.label} cannot be read: {error}"
+        self.oldest, self._unknown = min(times, default=None), unknown
+        self._measured = clock.monotonic()
+
+    def _unobserved(self) -> str:
+        """Return why the lag is unknown if a majority of some database's members is down, or else
+        an empty string. That majority may have acknowledged writes that this node has never
+        seen."""
+        live = self._live()
+        for group in self._state.catalog.groups():
+            record = group.example
+            if sum(member.peer not in live for member in record.joined) >= record.quorum:
+                return f"most members of {record.creation.app}/{record.creation.name} are down"
+        return ""
+
+    async def _oldest(self, replica: Replica) -> float | None:
+        incarnation, reached = replica.incarnation, self._reach(replica)
+        # Only the log of a running replica can get a write while these facts stay the same.
+        work, process = self._state.uploads.get(incarnation), replica.process
+        stopped = process.state == "none" or process.paused_at
+        facts = reached, process.run, stopped, work and work.through
+        before, oldest = self._found.get(incarnation, (None, None))
+        if before != facts or (oldest is None and not stopped):
+            oldest = await self._archiver.first_write_time(replica, reached)
+            self._found[incarnation] = facts, oldest
+        return oldest
+
+    def _reach(self, replica: Replica) -> Position:
+        """The position up to which the bucket is known to have all writes."""
+        incarnation, generation = replica.incarnation, replica.record.generation
+        receipt = self._state.receipts.get(incarnation)
+        reached = max(
+            # Files are evicted only when the bucket has their contents (H7).
+            generation.start if generation.evicted else NOTHING,
+            receipt.through if receipt else NOTHING,
+            self._uploaded(incarnation),
+            self._reached.get(incarnation, NOTHING),
+        )
+        # The journal's writes restore nothing without the segments before them.
+        span = self._journal.spans.get(incarnation)
+        if span is not None and span.after <= reached:
+            reached = max(reached, span.read)
+        self._reached[incarnation] = reached
+        return reached

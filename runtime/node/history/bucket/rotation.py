@@ -1,0 +1,157 @@
+"""Rotates the history secret, while ``history.secret_file`` has more than one key.
+
+1. A node starts with the key of the bucket's catalog, which every node can read.
+2. It changes to the first key of its file once all known nodes report the same first key. So no
+   node encrypts with a key that another one lacks.
+3. When all nodes encrypt only with that key, one of them replaces the objects of other keys.
+4. That node reports the other keys as needless when a listing finds no such object.
+
+Nothing is stored, because the names of the objects show the progress.
+
+See ``specs/design/backup.md#rotating-the-secret``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import msgspec
+import trio
+
+from protocol.report.advice import Finding
+from runtime.node.history.bucket.encryption import Damaged, Secret, WrongSecret
+from runtime.node.history.bucket.objects import Missing, Stored
+from runtime.node.history.bucket.service import Bucket
+from runtime.node.history.bucket.source import thread
+from runtime.node.history.errors import HistoryError
+from runtime.node.network.peer_query import PeerQuery
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+from torpor.backoff import Backoff
+
+_POLL_S: Final = 2.0
+_BACKOFF_MAX_S: Final = 600.0
+_COUNTING: Final = "The objects of the backup that need an older key are being counted"
+_KEEP: Final = "Keep all keys in history.secret_file."
+
+
+class Keys(msgspec.Struct, frozen=True):
+    """The ids of one node's keys."""
+
+    listed: list[str]
+    """The keys of its file, in their order."""
+    encrypting: Sequence[str]
+    """The keys of its next upload and of those in progress. The list is empty until the node has
+    opened the bucket."""
+
+
+class SecretRotation(Service):
+    """This node's part in a rotation. It must be created before ``bucket`` runs."""
+
+    def __init__(self, node: LocalNode, bucket: Bucket) -> None:
+        self._node = node
+        self._bucket = bucket
+        self._objects = bucket.objects
+        self._secret = bucket.objects.secret
+        """The keys in the order of the file."""
+        self._query = PeerQuery(node.network, node.peer, "history keys", Keys, self._own_keys)
+        self._finding: Finding | None = None
+        self._is_complete = False
+
+    def problems(self) -> list[Finding]:
+        return [] if self._finding is None else [self._finding]
+
+    def _own_keys(self, _subject: str) -> Keys:
+        listed = [Secret(key).id.hex() for key in self._secret.keys]
+        return Keys(listed, self._objects.encrypting() if self._bucket.opened.is_set() else [])
+
+    async def run(self) -> None:
+        """Advance the rotation until cancelled. With a single key, this returns at once."""
+        if not self._secret.others:
+            return
+        await self._bucket.opened.wait()
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
+        while True:
+            try:
+                await self._advance()
+                backoff.reset()
+            except (HistoryError, OSError) as error:
+                self._report(f"The backup's secret is not rotated yet: {error}", _KEEP)
+            await trio.sleep(backoff.next())
+
+    async def _advance(self) -> None:
+        """Take the next steps of the rotation. Raises ``HistoryError`` and OSError."""
+        reports = await self._query.send(self._node.live())
+        obstacle = self._obstacle(reports)
+        rotating = [peer for peer, keys in reports.items() if len(keys.listed) > 1]
+        if not self._node.coordinates(rotating):
+            self._finding = None
+            self._is_complete = False
+        elif obstacle:
+            self._report(f"The backup's secret is not rotated yet: {obstacle}", _KEEP)
+            self._is_complete = False
+        elif not self._is_complete:
+            await self._reencrypt()
+
+    def _obstacle(self, reports: Mapping[str, Keys]) -> str:
+        """Change to the first key if all nodes have it. Returns why objects of other keys may
+        still appear, or an empty string."""
+        if self._node.state.syncing:  # A syncing node may not know all nodes yet.
+            return "this node is syncing"
+        first = self._secret.id.hex()
+        shown = self._node.names.shown()
+        names = {peer: shown.get(peer, peer) for peer in self._node.state.known}
+        for peer, name in names.items():
+            if peer not in reports:
+                return f"{name} has not reported its keys"
+            if reports[peer].listed[:1] != [first]:
+                return f"{name} has started with another first key than {shown[self._node.peer]}"
+        self._objects.secret = self._secret
+        for peer, name in names.items():
+            if reports[peer].encrypting != [first]:
+                return f"{name} has not changed to the new key"
+        return ""
+
+    async def _reencrypt(self) -> None:
+        """Count the objects of other keys, and replace them. Only a count of zero completes the
+        rotation. Raises ``HistoryError`` and OSError."""
+        self._report(_COUNTING, _KEEP)
+        counts = {folder: len(await self._outdated(folder)) for folder in await self._folders()}
+        remaining = sum(counts.values())
+        if not remaining:
+            self._is_complete = True
+            self._report(
+                "No object of the backup needs an older key",
+                "Keep a copy of the first line of history.secret_file outside the cluster. Then "
+                "delete the other lines on every node, and restart the nodes one at a time.",
+            )
+            return
+        failure = None
+        for folder in (folder for folder, count in counts.items() if count):
+            for stored in await self._outdated(folder):
+                self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
+                try:
+                    await self._bucket.reencrypt(stored)
+                except Missing:
+                    pass  # A compaction has deleted the object meanwhile.
+                except (Damaged, WrongSecret) as error:
+                    failure = error
+                    continue
+                remaining -= 1
+        if failure is not None:
+            raise HistoryError(f"{remaining} objects cannot be rewritten, for example: {failure}")
+        self._report(_COUNTING, _KEEP)
+
+    async def _folders(self) -> list[str]:
+        """Return all folders of the prefix. The catalog comes first, because a node that restarts
+        begins with its key."""
+        histories = await thread(self._objects.folders, "db")
+        return ["catalog", "journal", "restored", "audit", *(f"db/{name}" for name in histories)]
+
+    async def _outdated(self, folder: str) -> list[Stored]:
+        listing = await thread(self._objects.list, folder)
+        return [stored for stored in listing if stored.key_id != self._secret.id.hex()]
+
+    def _report(self, summary: str, detail: str) -> None:
+        self._finding = Finding("warning", "backup-secret", summary, detail)

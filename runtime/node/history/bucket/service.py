@@ -1,0 +1,934 @@
+"""A node's use of its cluster's bucket: uploads, eviction, the journal's compaction, retention,
+erasure and restore tests.
+
+Nothing here is on the path of a write. What fails is repeated, and shown by ``torpor status`` and
+the metrics meanwhile. Methods that others call raise ``HistoryError`` and OSError.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+import shutil
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+import structlog
+import trio
+from attrs import define, frozen
+
+from protocol.effects import Upload
+from protocol.report.advice import Finding
+from protocol.wire.records import Origin, Position
+from runtime.common.machine import clock, randomness
+from runtime.common.machine.directories import write_atomic
+from runtime.node.history import compaction
+from runtime.node.history.bucket import backup, encryption, restore_test, rewriting
+from runtime.node.history.bucket.catalog import Catalog, Profile
+from runtime.node.history.bucket.encryption import BucketError
+from runtime.node.history.bucket.journal import Journal
+from runtime.node.history.bucket.lag import NOTHING, Lag
+from runtime.node.history.bucket.objects import Missing, Objects, Stored
+from runtime.node.history.bucket.prefix import Listing, Prefix, lacking
+from runtime.node.history.bucket.source import BucketSource, thread
+from runtime.node.history.bucket.witness import Witness
+from runtime.node.history.errors import Damaged, Gap, HistoryError
+from runtime.node.history.locks import Locks
+from runtime.node.history.segment import Segment
+from runtime.node.history.service import Histories
+from runtime.node.history.timeline import Timeline
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Erased, Service
+from torpor.backoff import Backoff
+
+T = TypeVar("T")
+
+DIRECTORY: Final = ".bucket"
+"""The name of the folder in the data directory that holds the node's own files about the bucket."""
+JOURNAL_S: Final = 600.0
+"""The age at which the journal is compacted. By then the members have uploaded nearly all of it."""
+LATE_S: Final = 30.0
+"""The status warns when a write is so much later than ``history.lag``, or when the lag has been
+unknown for so long."""
+_UPLOADS: Final = 4
+_SWEEP_S: Final = 3600.0
+_OVERDUE: Final = 1.0
+"""A value of ``_Uploaded.expires`` that lies in the past by every clock."""
+_POLL_S: Final = 1.0
+_BACKOFF_MAX_S: Final = 30.0
+"""A task that has failed is repeated within this time, however rarely it runs otherwise, because
+the status warns until it has succeeded."""
+_REWRITING_REST: Final = 10
+"""A rewriting may download a whole database before it fails for a local reason. It then waits so
+many times as long as it took, up to ``JOURNAL_S``."""
+_SHOWN: Final = 3
+_RESURVEY_S: Final = 10.0
+"""A survey of a running cluster may find a loss that an upload is about to fix. So a loss counts
+only if a second survey, so much later, finds it too."""
+_SURVEY: Final = "survey"
+_REWRITING: Final = "rewriting"
+_TASKS: Final = (_REWRITING, "catalog", "journal", "compaction", "retention", _SURVEY)
+_SPOOLED: Final = 2
+"""A survey copies the journal to the disk, and needs up to so many times its size."""
+_POSITION: Final = re.compile(r"\d+\.\d+")
+
+log = structlog.stdlib.get_logger("bucket")
+
+
+@frozen
+class Schedule:
+    """The settings of the section ``history``, in seconds."""
+
+    lag: float
+    keep: float
+    test_every: float
+
+
+class _Uploaded(msgspec.Struct, array_like=True):
+    """What this node knows of one history in the bucket, so that it need not list it again."""
+
+    through: Position
+    """A position that the bucket can restore."""
+    files: str = ""
+    """The digest of this node's segments when it last uploaded all of them."""
+    expires: float = 0.0
+    """When the retention window passes the history's newest segment, in Unix seconds, or 0 if it
+    already has. It is :data:`_OVERDUE` if this node has left expired segments in the bucket. The
+    coordinator may never list the history again, so this node then does so in each sweep."""
+
+
+@define
+class _Due:
+    """An upload that has not succeeded yet. ``since``: Unix seconds."""
+
+    through: Position | None
+    checkpoints: bool
+    since: float
+    again: bool = False
+    """It was requested again after the running attempt began, which may lack newer segments."""
+
+
+def place(url: str, cluster: str) -> str:
+    """Return a short id for a cluster's prefix in a bucket. What a node knows about its uploads
+    holds only for the prefix with this id."""
+    return hashlib.sha256(f"{url}/{cluster}".encode()).hexdigest()[:16]
+
+
+class Bucket(Service):
+    """Keeps the bucket current. It belongs to the node's event loop.
+
+    Args:
+        directory: For its own files.
+        applying: The generation of each database whose log this node applies, by incarnation.
+        spare: Bytes that may be written to the disk.
+        rolled_back: Ends the node, with the evidence that ``witness`` has found.
+        profile: The cluster's present credentials, and this node's settings.
+        tasks: A nursery that outlives all callers.
+    """
+
+    def __init__(
+        self,
+        objects: Objects,
+        schedule: Schedule,
+        node: LocalNode,
+        histories: Histories,
+        directory: Path,
+        *,
+        applying: Callable[[], Mapping[str, int]],
+        spare: Callable[[], int],
+        witness: Witness,
+        rolled_back: Callable[[str], None],
+        profile: Callable[[], Profile],
+        tasks: trio.Nursery,
+    ) -> None:
+        state = node.state
+        self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
+        self._histories, self._directory = histories, directory
+        self._node, self._spare, self._tasks = node, spare, tasks
+        self._witness = witness
+        self._rolled_back = rolled_back
+        self._store_checked = False
+        self.objects: Final = objects
+        self.opened: Final = trio.Event()
+        """Is set once this node may write to the bucket."""
+        self.source: Final = BucketSource(self._prefix)
+        self._journal = Journal(
+            state,
+            histories,
+            self._prefix,
+            witness,
+            applying,
+            self._require,
+            partial(self._try, "journal"),
+        )
+        self._journal.changes.profile = profile
+        self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
+        self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
+        self._tried, self._compared = trio.Event(), False
+        self._unknown_since: float | None = clock.now()
+        self._errors: dict[str, str] = {}
+        """The error of each task whose last attempt has failed. The key of an upload is the id of
+        its history."""
+        self._due: dict[str, _Due] = {}
+        self._uploaded: dict[str, _Uploaded] = {}
+        self._saved = True
+        self._stale: set[str] = set()
+        """The histories whose head in the bucket needs expired objects, although this member has
+        uploaded all that it has."""
+        self._verified: set[str] = set()
+        self._erased: dict[str, bool] = {}
+        """Incarnation → whether this node has finished its erasure."""
+        self._skipped_tests: dict[str, str] = {}
+        """Why the last restore test of a database could not be made, by its incarnation."""
+        self._failed_tests: dict[str, str] = {}
+        self._losses: list[str] = []
+        """What a restore of the whole cluster would report."""
+        self._suspected: set[str] = set()
+        """The losses that the last survey found. Their positions are removed, because those advance
+        between surveys."""
+        self._tests = 0
+        self._tested_at: float | None = None
+        self._catalog_read = -math.inf
+        self._locks, self._compacting = Locks(), trio.Lock()
+        self._uploads = trio.CapacityLimiter(_UPLOADS)
+        self._file = directory / f"uploaded-{place(objects.url, objects.cluster)}.json"
+
+    async def run(self) -> None:
+        """Open the bucket, retrying until that succeeds, and then run all background tasks until
+        cancelled."""
+        backoff = Backoff(2 * _POLL_S, _BACKOFF_MAX_S / 3)
+        while not (await self.check_store() and await self._try("catalog", self._begin)):
+            self._tried.set()
+            await trio.sleep(backoff.next())
+        self.opened.set()
+        self._tried.set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._journal.run, self._schedule.lag)
+            nursery.start_soon(self._lag.run)
+            nursery.start_soon(self._compact_journal)
+            nursery.start_soon(self._sweep)
+            nursery.start_soon(self._rewrite_histories)
+            nursery.start_soon(self._test_restores)
+
+    async def check_store(self) -> bool:
+        """Return whether the bucket has shown that this node's data directory has not gone back in
+        time, and end the node if it has. Until then this node neither writes nor deletes an object,
+        because it might use the positions of the backup for other writes (P71)."""
+        if not self._store_checked:
+            try:
+                because = await thread(self._witness.evidence, self._prefix, self._journal.node)
+            except (HistoryError, OSError) as error:
+                self._fail("catalog", error)
+                return False
+            if because:
+                self._rolled_back(because)
+            self._store_checked = not because
+        return self._store_checked
+
+    def _begin(self) -> None:
+        """Read the catalog, and load the list of earlier uploads. This comes first, because nothing
+        may be written until this node's secret is known to be that of the other nodes."""
+        for scratch in (restore_test.SCRATCH, rewriting.SCRATCH, _SURVEY):
+            shutil.rmtree(self._directory / scratch, ignore_errors=True)
+        self._prefix.use_key_of_catalog()
+        known = self._journal.changes.known = self._prefix.update(Catalog())
+        try:
+            stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
+        except (OSError, msgspec.MsgspecError):
+            return
+        # If there is neither a catalog nor a journal, somebody has emptied the bucket, and the
+        # stored list of uploads is wrong.
+        if known or self._prefix.journal():
+            self._uploaded = stored
+
+    async def flush(self) -> None:
+        """Send the last writes, before the node stops."""
+        if self.opened.is_set():
+            await self._journal.flush()
+            await self._save()
+
+    async def _try(self, what: str, work: Callable[[], object]) -> bool:
+        try:
+            await thread(work)
+        except (HistoryError, OSError) as error:
+            self._fail(what, error)
+            return False
+        if self._errors.pop(what, None) is not None:
+            log.info("bucket works again", what=what)
+        return True
+
+    def _fail(self, what: str, error: Exception) -> None:
+        if not self._errors:  # Log one line for an outage, however many databases there are.
+            log.warning("bucket fails", what=what, because=str(error))
+        self._errors[what] = str(error)
+
+    def _interval(self, task: str, usual_s: float) -> float:
+        """Return the seconds until a periodic task runs again, which are fewer after a failure."""
+        return min(usual_s, _BACKOFF_MAX_S) if task in self._errors else usual_s
+
+    async def _opened(self) -> None:
+        await self._tried.wait()
+        if not self.opened.is_set():
+            raise BucketError(self._errors.get("catalog", "the bucket has not been read yet"))
+
+    # What the operator sees.
+
+    def _uploaded_through(self, history: str) -> Position:
+        known = self._uploaded.get(history)
+        return NOTHING if known is None else known.through
+
+    def _unknown(self) -> str:
+        """Why the lag is not known, or an empty string."""
+        if not self._compared:
+            return "this node has not read the bucket since it started"
+        if self._state.syncing:
+            return "this node has not merged the directories of a majority"
+        return self._lag.unknown
+
+    @property
+    def behind(self) -> float | None:
+        """The age in seconds of the oldest write or change on this node that the bucket is not
+        known to have. None: unknown."""
+        if self._unknown():
+            return None
+        due = (upload.since for upload in self._due.values())
+        times = (self._lag.oldest, self._journal.waiting_since, *due)
+        return max(0.0, clock.now() - min(filter(None, times), default=math.inf))
+
+    def about(self) -> dict[str, Any]:
+        objects, behind = self._prefix.objects, self.behind
+        has_failed = bool(self._failed_tests or self._losses)
+        return {
+            "url": f"{objects.url}/{objects.cluster}",
+            "lag_seconds": None if behind is None else round(behind, 3),
+            "lag_unknown": self._unknown(),
+            "requests": objects.requests.total(),
+            "restore_tests": self._tests,
+            "tested_at": self._tested_at,
+            "passed": self._tested_at is not None and not (has_failed or self._skipped_tests),
+            "skipped": bool(self._skipped_tests) and not has_failed,
+            "faults": len(self._failed_tests) + len(self._losses) + len(self._prefix.unreadable),
+        }
+
+    def problems(self) -> list[Finding]:
+        found = [*self._lag_problems()]
+        if self._losses:
+            more = len(self._losses) - _SHOWN
+            listed = "; ".join(self._losses[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+            then = "The members upload again what they have. Until then a restore would lose data."
+            summary = f"The backup is incomplete: {listed}"
+            found.append(Finding("critical", "backup-incomplete", summary, then))
+        for incarnation, because in [*self._failed_tests.items()][:_SHOWN]:
+            if (record := self._state.records.get(incarnation)) is not None:
+                summary = f"{record.creation.app}/{record.creation.name} cannot be restored"
+                summary += f" from the bucket: {because}"
+                found.append(Finding("critical", "restore-test", summary, databases=1))
+        for incarnation, because in [*self._skipped_tests.items()][:_SHOWN]:
+            if (record := self._state.records.get(incarnation)) is not None:
+                summary = f"The restore test of {record.creation.label} was skipped: {because}"
+                then = "It is unknown whether the bucket can restore it. This node tries again."
+                found.append(Finding("warning", "restore-test-skipped", summary, then, databases=1))
+        for because in [*self._prefix.unreadable.values()][:_SHOWN]:
+            then = "A segment is uploaded again if a member has it. Otherwise delete the object."
+            found.append(Finding("warning", "bucket-damaged", f"In the bucket, {because}", then))
+        return found
+
+    def _lag_problems(self) -> Iterator[Finding]:
+        behind, errors = self.behind, [*self._errors.values()]
+        because = next(iter((*errors, *self._journal.errors)), self._unknown() or "it is slow")
+        detail = f"Databases keep working, and this node retries. The cause: {because}."
+        if behind is None:
+            if errors or clock.now() > (self._unknown_since or math.inf) + LATE_S:
+                summary = "It is unknown whether the bucket has all writes"
+                yield Finding("warning", "bucket-behind", summary, detail)
+        elif behind and (errors or behind > self._schedule.lag + LATE_S):
+            summary, age = "The bucket may lack writes", round(behind * 1e6)
+            yield Finding("warning", "bucket-behind", summary, detail, age=age)
+        elif errors:
+            yield Finding("warning", "bucket-behind", "The bucket is not maintained", detail)
+
+    # Uploads.
+
+    async def upload(self, action: Upload) -> Position | None:
+        """Run the engine's :class:`protocol.effects.Upload`. Returns the position up to which the
+        bucket has all writes, or None if there were no files to verify."""
+        history, verify, listed = action.incarnation, action.verify, action.listed
+        try:
+            head = await self._upload(history, action.through, True, verify, listed)
+        except (HistoryError, OSError) as error:
+            self._fail(history, error)
+            raise
+        self._errors.pop(history, None)
+        return head and max(head, action.through)
+
+    def _require(self, history: str, through: Position | None, checkpoints: bool = False) -> None:
+        """Upload a history in the background, retrying until that succeeds. If ``through`` is None,
+        the upload reaches this node's newest position."""
+        if (due := self._due.get(history)) is not None:
+            due.through = due.through and through and max(due.through, through)
+            due.checkpoints |= checkpoints
+            due.again = True
+        elif through is None or self._uploaded_through(history) < through:
+            self._due[history] = _Due(through, checkpoints, clock.now())
+            self._tasks.start_soon(self._insist, history)
+
+    async def _insist(self, history: str) -> None:
+        due, backoff = self._due[history], Backoff(_POLL_S, _BACKOFF_MAX_S)
+        while history in self._state.replicas:
+            due.again = False
+            try:
+                await self._upload(history, due.through, checkpoints=due.checkpoints)
+            except (HistoryError, OSError) as error:
+                self._fail(history, error)
+                await trio.sleep(backoff.next())
+                continue
+            if not due.again:
+                break
+        del self._due[history]
+        self._errors.pop(history, None)
+
+    async def _upload(
+        self,
+        history: str,
+        through: Position | None,
+        checkpoints: bool,
+        verify: bool = False,
+        listed: bool = False,
+    ) -> Position | None:
+        """Upload the segments that the bucket lacks. Returns the position that the bucket is known
+        to reach, or None if there were no files to verify."""
+        await self._opened()
+        async with self._locks(history), self._uploads:
+            if history not in self._state.records:
+                raise Gap("the database was dropped")
+            retention = self._histories.retention
+            # Do not use the member's own cutoff here, because a full disk advances that.
+            window = self._histories.archiver.cutoff(), retention.bookmarks(history)
+            try:
+                put = partial(self._put, history, through, checkpoints, verify, listed, *window)
+                known, head = await thread(lambda: self._histories.history(history).read(put))
+            except Damaged as error:
+                self._histories.archiver.discard(self._histories.history(history), error)
+                raise
+            if known is not None and known.through > self._uploaded_through(history):
+                # A database that was awake for less than ``history.lag`` is in no journal object.
+                self._journal.uncounted = True
+            if known is not None and known != self._uploaded.get(history):
+                self._uploaded[history], self._saved = known, False
+            if verify and head is not None:
+                self._verified.add(history)
+            return head
+
+    def _put(
+        self,
+        history: str,
+        through: Position | None,
+        checkpoints: bool,
+        verify: bool,
+        listed: bool,
+        cutoff: int,
+        bookmarks: list[Position],
+    ) -> tuple[_Uploaded | None, Position | None]:
+        prefix, own = self._prefix, self._histories.history(history)
+        known, whole = self._uploaded.get(history), own.timeline()
+        ours = Timeline(history, whole.published())
+        files, head = _digest(ours), ours.head()
+        if verify and head is None and all(segment.empty for segment in ours.segments):
+            return known, None
+        if through is None:
+            through = head
+        elif not verify and whole.holds(Origin(history, through)):
+            # The entries after the last write are not published, and change nothing.
+            last = Position(through.generation, ours.archived(through.generation))
+            through = min(through, last)
+        current = known is not None and not 0 < known.expires < clock.now()
+        unchanged = known and known.files == files and known.through >= (through or known.through)
+        if known and current and unchanged and not (verify or listed):
+            return known, known.through
+        theirs = Timeline(history, prefix.listing(history))
+        wanted = [*filter(None, [through]), *(bookmarks if checkpoints else ())]
+        new = lacking(ours, theirs, wanted, checkpoints=checkpoints)
+        if not self._state.syncing:
+            # With other checkpoints, this member may still need writes that have expired there.
+            both = Timeline(history, (*theirs.segments, *new))
+            expired = {*both.needless(cutoff, (*wanted, *bookmarks))}
+            new = [segment for segment in new if segment.kind != "writes" or segment not in expired]
+        for segment in new:
+            prefix.put(history, segment, own.file(segment))
+        theirs = Timeline(history, (*theirs.segments, *new))
+        their_head = theirs.head() or NOTHING
+        # A member that was away for long may name a position that has expired in the bucket.
+        if through is not None and (verify or their_head < through):
+            try:
+                theirs.plan(Origin(history, through))
+            except Gap as gap:
+                raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
+        reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
+        if not checkpoints:
+            known = msgspec.structs.replace(known or _Uploaded(reached), through=reached)
+            if any(not segment.empty and segment.time <= cutoff for segment in new):
+                known.expires = _OVERDUE
+            return known, their_head
+        # A node that syncs may not know the newest bookmarks.
+        if not self._state.syncing and theirs.needless(cutoff, bookmarks):
+            theirs = prefix.prune(history, cutoff, bookmarks)
+        if verify:
+            self._read_back(
+                history,
+                [position for position in wanted if position == through or _has(ours, position)],
+            )
+        newest = max((segment.time for segment in theirs.segments), default=0)
+        expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
+        stale_head = compaction.stale_head(theirs, cutoff)
+        if stale_head and not compaction.stale_head(ours, cutoff):
+            # This member's next checkpoint may be a week away, even if the database is awake.
+            self._stale.add(history)
+        if stale_head or theirs.needless(cutoff, bookmarks):
+            expires = _OVERDUE
+        return _Uploaded(reached, files, expires), their_head
+
+    def _read_back(self, history: str, positions: Iterable[Position]) -> None:
+        """Download and authenticate every segment that these positions need (H7). An acknowledged
+        put is not enough, because the bucket is about to have the only copy."""
+        found = self._prefix.listing(history)
+        theirs = Timeline(history, found)
+        plans = (theirs.plan(Origin(history, position)) for position in positions)
+        for segment in dict.fromkeys(needed for plan in plans for needed in plan.segments):
+            self._prefix.get(found[segment], None)
+
+    async def evict(self, incarnation: str, generation: int) -> bool:
+        """See :class:`protocol.effects.Evict`. The links stay. Returns False if the database is in
+        use again by the time that nothing else works on its files."""
+        history = self._histories.history(incarnation)
+
+        def delete() -> bool:
+            found = history.segments()
+            if any(segment.kind == "pin" and segment.generation > generation for segment in found):
+                # This member has promised a reconfiguration to keep the segments (H6).
+                return False
+            # Delete superseded replicas first, because only the segments show that an old replica
+            # has nothing else.
+            self._histories.archiver.delete_superseded(incarnation, generation)
+            for segment in sorted(found, key=lambda segment: segment.position, reverse=True):
+                if segment.kind != "link":
+                    history.file(segment).unlink(missing_ok=True)
+            return True
+
+        async with self._histories.archiver.files_lock(incarnation):
+            replica = self._state.replicas.get(incarnation)
+            if replica is None or replica.awake or incarnation not in self._verified:
+                return False
+            if replica.record.generation.number != generation:
+                return False
+            self._verified.remove(incarnation)
+            return await self._histories.archiver.thread(delete)
+
+    # Compaction (H9).
+
+    async def _rewrite_histories(self) -> None:
+        """Compact the histories that have grown by many objects, or that keep expired ones. The
+        first is left to a database's coordinator, but only this member may know of the second. Two
+        nodes at once would only waste requests (H8)."""
+        growth = self._prefix.growth
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
+        pause = backoff.next()
+        while True:
+            await trio.sleep(pause)
+            if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
+                continue
+            failure = None
+            began = trio.current_time()
+            for history in sorted({*growth.due(), *self._stale}):
+                replica = self._state.replicas.get(history)
+                try:
+                    if replica is not None and (
+                        history in self._stale or self._node.coordinates(replica.record.peers)
+                    ):
+                        await self._rewrite(history)
+                    else:
+                        growth.forget(history)
+                    self._stale.discard(history)
+                except Missing:
+                    continue  # Another node has deleted an object. The next round plans again.
+                except (HistoryError, OSError) as error:
+                    failure = error
+            if failure is None:
+                self._errors.pop(_REWRITING, None)
+                backoff.reset()
+            pause = backoff.next()
+            if failure is not None:
+                self._fail(_REWRITING, failure)
+                if not isinstance(failure, BucketError):
+                    rest = _REWRITING_REST * (trio.current_time() - began)
+                    pause = max(pause, min(rest, JOURNAL_S))
+
+    async def _rewrite(self, history: str) -> None:
+        prefix = self._prefix
+        scratch = self._directory / rewriting.SCRATCH
+
+        def window() -> compaction.Window:
+            return self._histories.retention.window(history)
+
+        async def locked(work: Callable[..., T], *arguments: object) -> T:
+            """Run one step. Uploads go on between the steps, and nothing follows an erasure."""
+            async with self._locks(history):
+                if history in self._erased or history not in self._state.records:
+                    raise Missing("the database was dropped")
+                return await thread(work, *arguments)
+
+        def expire(stale: bool, spare: int) -> None:
+            cutoff, _, bookmarks = window()
+            head = compaction.stale_head(prefix.prune(history, cutoff, bookmarks), cutoff)
+            if stale and head is not None:
+                rewriting.rebase(prefix, history, head, cutoff, scratch, spare)
+                prefix.prune(history, cutoff, window().bookmarks)
+
+        def plan() -> tuple[Listing, list[compaction.Merge]]:
+            listing = prefix.listing(history)
+            sizes = {segment: copies[0].size for segment, copies in listing.items()}
+            return listing, compaction.merges(Timeline(history, listing), sizes, window())
+
+        def thin() -> None:
+            listing = prefix.listing(history)
+            surplus = compaction.surplus_checkpoints(Timeline(history, listing), window())
+            prefix.delete(listing, surplus)
+            prefix.growth.compacted(history, len(listing) - len(surplus))
+
+        await locked(expire, history in self._stale, self._spare())
+        while True:
+            listing, merges = await thread(plan)
+            if not merges:
+                break
+            for merge in merges:
+                spare = self._spare()
+                await locked(rewriting.merge, prefix, history, listing, merge, scratch, spare)
+        await locked(thin)
+
+    async def reencrypt(self, stored: Stored) -> None:
+        """Replace an object of an older key. This takes the locks of an erasure and of the expiry
+        of a dropped database, so that it never puts back what those have deleted."""
+        folder, _, rest = stored.name.partition("/")
+        scratch = self._directory / rewriting.SCRATCH
+        replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._spare())
+        if folder == "db":
+            history = rest.partition("/")[0]
+            is_dropped = history not in self._state.records
+            async with self._locks(history), self._compacting if is_dropped else nullcontext():
+                await thread(replace)
+            return
+        async with self._compacting:
+            if folder != "journal":
+                await thread(replace)
+                return
+            # Compact a journal object instead of copying it, because a reader that misses one
+            # looks for its writes only in the segments.
+            await thread(lambda: self._expire_again(self._prefix.compact([stored], self._erased)))
+            if because := self._prefix.unreadable.get(stored.name):
+                raise encryption.Damaged(because)
+
+    # The journal.
+
+    async def _compact_journal(self) -> None:
+        """Compact the journal periodically. Each node compacts its own objects, and the older ones
+        of any node, since that node may be dead. The journal is listed only while it may have
+        objects, so an idle cluster sends no request."""
+        sent, live, left = -1, self._node.live(), True
+
+        def compact() -> None:
+            nonlocal left
+            node, now = self._journal.node, clock.now()
+            found = self._prefix.journal()
+            old = [
+                stored
+                for stored in found
+                if now - stored.time > self._age * (2 - stored.stem.endswith(node))
+            ]
+            self._expire_again(self._prefix.compact(old, self._erased))
+            if old or self._prefix.unreadable:
+                # The update also repairs a catalog that was lost.
+                stored.merge(self._prefix.update(known))
+            left = len(old) < len(found) or bool(self._prefix.unreadable)
+
+        while True:
+            await trio.sleep(self._interval("compaction", self._age / 2))
+            if left or sent != self._journal.sent or live - self._node.live():
+                sent, left = self._journal.sent, True
+                async with self._compacting:
+                    known, stored = self._journal.changes.known.copy(), Catalog()
+                    await self._try("compaction", compact)
+                    self._journal.changes.learn(stored)
+            live = self._node.live()
+
+    def _expire_again(self, new: Iterable[Segment]) -> None:
+        """Apply the retention to the histories to which the journal has returned expired writes, as
+        after a long outage. No upload may follow that would delete them. It blocks."""
+        cutoff = self._histories.archiver.cutoff()
+        for history in sorted({segment.history for segment in new if segment.time <= cutoff}):
+            if history in self._state.records and not self._state.syncing:
+                bookmarks = self._histories.retention.bookmarks(history)
+                left = self._prefix.prune(history, cutoff, bookmarks)
+                # The members of an awake database archive these writes too, and then replace them
+                # by a checkpoint.
+                if compaction.stale_head(left, cutoff) and history not in self._state.awake:
+                    self._stale.add(history)
+
+    async def catalog(self, max_age: float) -> Catalog:
+        """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
+        must not change it."""
+        await self._opened()
+        async with self._compacting:
+            if (now := trio.current_time()) >= self._catalog_read + max_age:
+                self._journal.changes.compare(await thread(self._read_catalog))
+                self._catalog_read = now
+        return self._journal.changes.known
+
+    def _read_catalog(self) -> Catalog:
+        found = Catalog()
+        for _, entry in self._prefix.batches(self._prefix.journal()):
+            found.merge(entry.catalog)
+        # Read the catalog after the journal, because the journal is compacted into it. The update
+        # also replaces a catalog that is gone.
+        found.merge(self._prefix.update(Catalog()))
+        return found
+
+    async def newest(self, incarnation: str) -> Position | None:
+        """The newest position that the bucket can restore, the journal included. Afterwards
+        :attr:`source` has it. None: there is none."""
+
+        def find() -> Position | None:
+            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
+            return Timeline(incarnation, self._prefix.listing(incarnation)).head()
+
+        await self._opened()
+        async with self._compacting:
+            return await thread(find)
+
+    # Deleting.
+
+    def watch_drops(self, dropped: Collection[str]) -> None:
+        """Have these dropped databases expire in the bucket. The caller keeps the incarnations in
+        ``dropped`` current."""
+        self._journal.changes.dropped_here = dropped
+
+    async def erase(self, erased: Erased) -> str:
+        """Delete all of a dropped database. Returns why that is not done yet, or "". Every node
+        does this, so the last one also deletes what another had under way."""
+        incarnation = erased.incarnation
+        if self._erased.setdefault(incarnation, False):
+            return ""
+        drop = Catalog(dropped={incarnation: clock.latest()})
+
+        def erase() -> None:
+            self._prefix.update(drop)
+            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
+            self._prefix.erase(incarnation)
+            for name, because in [*self._prefix.unreadable.items()]:
+                if not name.startswith("db/"):
+                    raise BucketError(f"{because}, and may have some of it: delete that object")
+
+        try:
+            await self._opened()
+            async with self._journal.lock:
+                self._journal.changes.learn(drop)
+                self._journal.omit(incarnation)
+            async with self._locks(incarnation), self._compacting:
+                await thread(erase)
+        except HistoryError as error:
+            return f"cannot erase it in the bucket: {error}"
+        self._erased[incarnation] = True
+        return ""
+
+    async def _sweep(self) -> None:
+        """Applies the retention, and uploads what no sleep has: the databases from before there was
+        a bucket, and the base that is left when the window has passed the last write."""
+        every = min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
+        due = 0.0
+        expiry_due = 0.0
+        while True:
+            await trio.sleep(_POLL_S)
+            self._unknown_since = (self._unknown_since or clock.now()) if self._unknown() else None
+            # The engine stops retrying when another member has uploaded, and so the warning ends.
+            for history in self._errors.keys() - {*_TASKS, *self._state.uploads, *self._due}:
+                del self._errors[history]
+            if not self._state.syncing and trio.current_time() >= due:
+                due = trio.current_time() + every
+                overdue = [
+                    key for key, known in self._uploaded.items() if known.expires == _OVERDUE
+                ]
+                for history in dict.fromkeys((*self._own(), *overdue)):
+                    if await thread(self._is_stale, history):
+                        self._require(history, None, checkpoints=True)
+                await self._save()
+            if not self._state.syncing and trio.current_time() >= expiry_due:
+                await self._expire_dropped()
+                expiry_due = trio.current_time() + self._interval("retention", every)
+
+    def _own(self) -> list[str]:
+        """Return the databases of whose members this node is the coordinator."""
+        return [
+            key
+            for key, replica in self._state.replicas.items()
+            if self._node.coordinates(replica.record.peers)
+        ]
+
+    def _is_stale(self, history: str) -> bool:
+        known = self._uploaded.get(history)
+        if known is not None and 0 < known.expires < clock.now():
+            return True
+        try:
+            ours = Timeline(history, self._histories.history(history).timeline().published())
+        except OSError:
+            return False
+        return ours.head() is not None and (known is None or known.files != _digest(ours))
+
+    async def _expire_dropped(self) -> None:
+        # Expire a database only when the journal has none of its writes, because a compaction would
+        # put them back.
+        before = clock.earliest() - self._schedule.keep - 3 * self._age
+        dropped = self._journal.changes.known.dropped
+        expired = [key for key, at in dropped.items() if at < before]
+        if not expired:
+            # Another node may have done what this one has failed to do.
+            self._errors.pop("retention", None)
+            return
+
+        def expire() -> None:
+            for incarnation in expired:
+                self._prefix.erase(incarnation)
+            self._prefix.update(Catalog(), forget=expired)
+
+        async with self._compacting:
+            if await self._try("retention", expire):
+                for incarnation in expired:
+                    dropped.pop(incarnation, None)
+
+    async def _save(self) -> None:
+        for history in self._uploaded.keys() - self._state.replicas.keys():
+            del self._uploaded[history]
+        if not self._saved:
+            self._saved, data = True, msgspec.json.encode(self._uploaded)
+            try:
+                self._directory.mkdir(mode=0o700, exist_ok=True)
+                # The file only saves work: if it is lost, these histories are listed once more.
+                await thread(partial(write_atomic, self._file, data, durable=False))
+            except OSError:
+                self._saved = False
+
+    # Restore tests.
+
+    async def _test_restores(self) -> None:
+        """Survey the bucket at the start and before each test, and sooner while it has losses."""
+        every = self._schedule.test_every or math.inf
+        due = trio.current_time() + every
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
+        resurvey = Backoff(_RESURVEY_S, _SWEEP_S)
+        while True:
+            try:
+                await self._survey()
+            except (HistoryError, OSError) as error:
+                self._fail(_SURVEY, error)
+                await trio.sleep(backoff.next())
+                continue
+            self._errors.pop(_SURVEY, None)
+            backoff.reset()
+            if trio.current_time() >= due:
+                # A syncing node coordinates nothing, and would forget the tests that have failed.
+                while self._state.syncing:  # noqa: ASYNC110 (the engine has no callback)
+                    await trio.sleep(_POLL_S)
+                own = [incarnation for incarnation in self._own() if incarnation in self._uploaded]
+                for results in (self._failed_tests, self._skipped_tests):
+                    for history in results.keys() - own:
+                        del results[history]
+                sample = randomness.CURRENT.get().sample(own, min(1, len(own)))
+                for history in sorted({*self._failed_tests, *self._skipped_tests, *sample}):
+                    await self._test_restore(history)
+                due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
+            again = trio.current_time() + resurvey.next()
+            if not self._losses:
+                resurvey.reset()
+            await trio.sleep_until(min(due, again) if self._suspected else due)
+
+    async def _survey(self) -> None:
+        """Compare the bucket's catalog with the directory, and then read the bucket as ``torpor
+        init --from`` does. This node also knows how far it has uploaded, so it notices if the
+        newest objects are gone, which that command cannot."""
+        await self.catalog(0)
+        await self._journal.flush()
+        self._compared = True
+        sent = {key: known.through for key, known in self._uploaded.items()}
+        for key, span in self._journal.spans.items():
+            sent[key] = max(
+                sent.get(key, NOTHING), span.sent if span.after < span.sent else NOTHING
+            )
+        found = await thread(self._read_survey, self._spare())
+        heads = {origin.history: origin.position for _, origin in found.databases}
+        incomplete = [
+            key for key in self._state.replicas if heads.get(key, NOTHING) < sent.get(key, NOTHING)
+        ]
+        losses = found.losses + [
+            f"{database.app}/{database.name} ends at {origin.position}, before its last writes"
+            for database, origin in found.databases
+            if origin.history in incomplete
+        ]
+        self._losses = [loss for loss in losses if _POSITION.sub("", loss) in self._suspected]
+        self._suspected = {_POSITION.sub("", loss) for loss in losses}
+        if self._losses:
+            log.warning("backup incomplete", losses=len(self._losses), because=self._losses[0])
+            for history in incomplete:
+                await self._upload_again(history)
+
+    def _read_survey(self, spare: int) -> backup.Survey:
+        if _SPOOLED * sum(stored.size for stored in self._prefix.journal()) > spare:
+            raise HistoryError("the disk is too short for a survey of the backup")
+        scratch = self._directory / _SURVEY
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        try:
+            return backup.survey(self._prefix, scratch, lambda _: None, parallel=False)
+        finally:
+            shutil.rmtree(scratch, ignore_errors=True)
+
+    async def _test_restore(self, history: str) -> None:
+        scratch = self._directory / restore_test.SCRATCH
+        try:
+            async with self._locks(history):
+                if (known := self._uploaded.get(history)) is None or history in self._erased:
+                    return
+                test = partial(restore_test.run, self._prefix, history, known.through, scratch)
+                position = await thread(test, self._spare())
+        except restore_test.Inconclusive as error:
+            log.warning("restore not tested", incarnation=history, because=str(error))
+            self._skipped_tests[history] = str(error)
+            return
+        except HistoryError as error:
+            log.warning("restore test failed", incarnation=history, because=str(error))
+            self._failed_tests[history] = str(error)
+            await self._upload_again(history)
+        else:
+            log.info("restore tested", incarnation=history, position=str(position))
+            self._failed_tests.pop(history, None)
+        self._skipped_tests.pop(history, None)
+        self._tests += 1
+        self._tested_at = clock.now()
+
+    async def _upload_again(self, history: str) -> None:
+        if (known := self._uploaded.get(history)) is not None:
+            # Forget which files were uploaded, so that the bucket is listed and gets what it has
+            # lost.
+            known.files = ""
+        self._require(history, None, checkpoints=True)
+        async with self._journal.lock:
+            self._journal.rewind(history)
+
+
+def _has(timeline: Timeline, position: Position) -> bool:
+    return timeline.holds(Origin(timeline.history, position))
+
+
+def _digest(timeline: Timeline) -> str:
+    names = " ".join(segment.name for segment in timeline.segments)
+    return hashlib.sha256(names.encode()).hexdigest()[:16]

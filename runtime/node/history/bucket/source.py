@@ -1,0 +1,53 @@
+"""The bucket as one more source of histories, tried after the members."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+import trio
+from cachetools import FIFOCache
+
+from runtime.common.machine import threads
+from runtime.node.history.bucket.objects import Missing
+from runtime.node.history.bucket.prefix import Listing, Prefix
+from runtime.node.history.segment import Segment
+
+_LISTINGS: Final = 64
+_THREADS: Final = 16
+_limiter = trio.lowlevel.RunVar[trio.CapacityLimiter]("bucket threads")
+
+T = TypeVar("T")
+
+
+async def thread(work: Callable[..., T], *arguments: object) -> T:
+    """Run a blocking call. A bucket that hangs must neither take the threads that rqlited's
+    supervision needs, nor delay the node's end."""
+    try:
+        limiter = _limiter.get()
+    except LookupError:
+        _limiter.set(limiter := trio.CapacityLimiter(_THREADS))
+    return await threads.run(work, *arguments, limiter=limiter, abandon_on_cancel=True)
+
+
+class BucketSource:
+    """See :class:`runtime.node.history.peers.Source`."""
+
+    def __init__(self, prefix: Prefix) -> None:
+        self.prefix = prefix
+        self._listings = FIFOCache[str, Listing](_LISTINGS)
+
+    async def segments(self, history: str) -> list[Segment]:
+        return [*await self._list(history)]
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        copies = self._listings.get(history, {}).get(segment)
+        if not (copies := copies or (await self._list(history)).get(segment)):
+            raise Missing(f"the bucket no longer has the segment {segment.name}")
+        await thread(self.prefix.get, copies, path)
+
+    async def _list(self, history: str) -> Listing:
+        # An object that was unreadable may be the only copy, and an operator may have repaired it.
+        found = self._listings[history] = await thread(self.prefix.listing, history, True)
+        return found

@@ -1,0 +1,112 @@
+"""Decodes the commands in rqlited's Raft log, which are Protocol Buffers (``command.proto``).
+
+Malformed bytes raise ValueError.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, Final, NamedTuple
+
+import msgspec
+import orjson
+
+from runtime.common.pages.compression import decompress
+from runtime.common.pages.protobuf import as_bytes, fields
+from runtime.common.sql.batch import LARGEST, position_in_fence, time_in
+from runtime.common.sql.messages import Effect
+
+Value = int | float | str | bytes | None
+
+_EXECUTE, _EXECUTE_QUERY = 2, 6
+_DOUBLE: Final = struct.Struct("<d")
+
+
+class Request(NamedTuple):
+    """One request to rqlited. Its statements are decoded on demand, by :func:`statement`."""
+
+    transaction: bool
+    statements: list[bytes]
+
+
+def request(command: bytes) -> Request:
+    """The request in a write."""
+    outer = dict(fields(command))
+    if outer.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
+        raise ValueError(f"rqlited's command of type {outer.get(1)} is not one that Torpor sends")
+    body = as_bytes(outer.get(2, b""))
+    if outer.get(3):
+        body = decompress(body, "gzip", 2 * LARGEST)
+    inner = [*fields(as_bytes(dict(fields(body)).get(1, b"")))]
+    return Request((1, 1) in inner, [as_bytes(value) for number, value in inner if number == 2])
+
+
+class LoggedBatch(NamedTuple):
+    """A batch in the log, with the fencing token and the count of batches that its writer had."""
+
+    fencing_token: int
+    number: int
+    origins: list[dict[str, Any]]
+    """What the gateway has noted of its requests; see :class:`runtime.common.sql.batch.Batch`.
+    Empty if it changes no row, because it is a stage, or has only its fence."""
+
+
+def batch(command: bytes) -> LoggedBatch | None:
+    """Return the batch in a write, or None for any other write, such as a takeover."""
+    statements = request(command).statements
+    match statement(statements[0]) if statements else None:
+        case (sql, [str(text)]) if after := position_in_fence(sql):
+            origins: list[dict[str, Any]] = orjson.loads(text) if len(statements) > 1 else []
+            return LoggedBatch(after.fencing_token, after.batches, origins)
+        case _:
+            return None
+
+
+def time_of(command: bytes) -> int | None:
+    """Return the cluster's time at which a write was sent, in Unix nanoseconds. Returns None if it
+    has none, like the writes of 0.3.0. It raises nothing, because any command can be archived."""
+    try:
+        return time_in(statement(request(command).statements[0])[0])
+    except (ValueError, IndexError):
+        return None
+
+
+def origins(command: bytes) -> list[dict[str, Any]]:
+    """Return the :attr:`LoggedBatch.origins` of a write."""
+    found = batch(command)
+    return [] if found is None else found.origins
+
+
+def effect_of(origin: dict[str, Any]) -> Effect | None:
+    """Return the effect of a request, or None if none was logged, as by an earlier release."""
+    try:
+        return msgspec.convert(origin.get("effect"), Effect | None)
+    except msgspec.ValidationError:
+        return None
+
+
+def statement(data: bytes) -> tuple[str, list[Value]]:
+    """The text of a statement, and its positional arguments."""
+    sql, args = "", list[Value]()
+    for number, value in fields(data):
+        if number == 1:
+            sql = as_bytes(value).decode()
+        elif number == 2:
+            args.append(_value(as_bytes(value)))
+    return sql, args
+
+
+def _value(parameter: bytes) -> Value:
+    match [*fields(parameter)]:
+        case []:
+            return None
+        case [(1, int(number))]:
+            return (number >> 1) ^ -(number & 1)
+        case [(2, bytes(data))] if len(data) == _DOUBLE.size:
+            return _DOUBLE.unpack(data)[0]
+        case [(3 | 4, value)]:
+            return value
+        case [(5, bytes(data))]:
+            return data.decode()
+        case _:
+            raise ValueError("a parameter has a name, or an unknown type")

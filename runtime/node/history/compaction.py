@@ -1,0 +1,256 @@
+"""Decides which segments to merge and which checkpoints to drop, so that a history has a bounded
+number of files however long it is (H9).
+
+The retention window is divided into :data:`PERIODS` periods. What remains of a past period is one
+segment with all its writes, and one checkpoint. Every position can still be restored.
+
+Like :mod:`runtime.node.history.timeline`, this module is pure, and serves both a directory and a
+bucket.
+
+See ``specs/design/history.md#compaction-and-retention``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from protocol.wire.records import Origin, Position
+from runtime.common.machine import clock
+from runtime.node.history.errors import Gap
+from runtime.node.history.segment import Segment
+from runtime.node.history.timeline import Plan, Timeline
+
+PERIODS: Final = 16
+"""A segment expires with its newest write, so a merge delays an expiry by up to one period."""
+GROWTH: Final = 32
+"""A history is compacted whenever it has grown by this many files."""
+CHECKPOINT_ENTRIES: Final = 50_000
+"""The number of log entries whose replay takes long enough to justify a checkpoint."""
+_NEWEST: Final = 4
+"""This many of the newest ranges and checkpoints are left alone, because uploads, new checkpoints
+and most readers are using them."""
+_MOST_SOURCES: Final = 256
+"""The most segments that one merge reads. Others wait for the history's lock meanwhile."""
+_MERGED_BYTES: Final = 16 << 20
+"""The most bytes that one merge reads, unless :data:`_MERGED_SHARE` of the history is more."""
+_MERGED_SHARE: Final = 1 / 32
+_EXPIRES_SOON_NS: Final = 3600 * 10**9
+
+
+class Window(NamedTuple):
+    """What a history has to keep: each moment after ``cutoff``, in Unix nanoseconds, and its
+    bookmarks. ``keep`` is the setting ``history.keep``, in nanoseconds."""
+
+    cutoff: int
+    keep: int
+    bookmarks: Collection[Position]
+
+    def period(self, segment: Segment) -> int:
+        """Return the number of the period that has a segment's newest write."""
+        return segment.time // max(1, self.keep // PERIODS)
+
+
+class Merge(NamedTuple):
+    """Segments of one generation that a single segment is to replace."""
+
+    sources: list[Segment]
+    """The ranges to read, in ascending order. Each touches or overlaps the one before it. If there
+    is only one, it is the result, and only has to be verified."""
+    duplicates: list[Segment]
+    """The ranges that lie within one of the sources."""
+
+    @property
+    def replaced(self) -> list[Segment]:
+        """The segments to delete once the result is durable."""
+        return self.duplicates + (self.sources if len(self.sources) > 1 else [])
+
+
+class Growth:
+    """Tracks which histories are due for a compaction. It learns their sizes from the listings that
+    are made anyway, so an unused history costs nothing. Any thread may call it."""
+
+    def __init__(self) -> None:
+        self._fewest: dict[str, int] = {}
+        """The fewest files that each history has had since its last compaction."""
+        self._due: set[str] = set()
+
+    def listed(self, history: str, files: int) -> None:
+        """Record that a listing has found this many files."""
+        fewest = self._fewest.get(history, 0)
+        if files < fewest:
+            self._fewest[history] = files
+        elif files >= fewest + GROWTH:
+            self._due.add(history)
+
+    def compacted(self, history: str, files: int) -> None:
+        """Record that a compaction has left this many files, whether it has succeeded or not."""
+        self._fewest[history] = files
+        self._due.discard(history)
+
+    def forget(self, history: str) -> None:
+        self._fewest.pop(history, None)
+        self._due.discard(history)
+
+    def due(self) -> list[str]:
+        return sorted(self._due)
+
+
+# Writes.
+
+
+def merges(timeline: Timeline, sizes: Mapping[Segment, int], window: Window) -> list[Merge]:
+    """Return merges that share no segment. Each leaves fewer files, and the caller plans again
+    until none is left. ``sizes`` has the bytes of the segments; an empty one may be missing."""
+    generations = defaultdict[tuple[str, int], list[Segment]](list)
+    for segment in timeline.published():
+        if segment.kind in ("writes", "idle"):
+            generations[segment.history, segment.generation].append(segment)
+    total = sum(size for segment, size in sizes.items() if segment.kind == "writes")
+    most_bytes = max(_MERGED_BYTES, round(total * _MERGED_SHARE))
+    planned: list[Merge] = []
+    for (history, generation), ranges in generations.items():
+        own = history == timeline.history
+        end = timeline.end(generation) if own else None
+        # After a recovery, the bucket may have writes beyond the end, which are no part of history.
+        within = _widest(segment for segment in ranges if end is None or segment.through <= end)
+        groups = _groups([*within], sizes, most_bytes, window, growing=own and end is None)
+        for sources in groups:
+            duplicates = [segment for source in sources for segment in within[source]]
+            planned.append(Merge(sources, duplicates))
+    return [merge for merge in planned if merge.replaced]
+
+
+def _widest(ranges: Iterable[Segment]) -> dict[Segment, list[Segment]]:
+    """Return the ranges that lie within no other, in ascending order, each with those that lie
+    within it. The order is total, so two nodes never delete each other's choice."""
+
+    def order(segment: Segment) -> tuple[int, int, bool, int]:
+        return segment.after, -segment.through, segment.empty, segment.time
+
+    within: dict[Segment, list[Segment]] = {}
+    last = None
+    for segment in sorted(ranges, key=order):
+        if last is None or segment.through > last.through:
+            last = segment
+            within[last] = []
+        elif segment.empty or not last.empty:
+            within[last].append(segment)
+    return within
+
+
+def _groups(
+    ranges: list[Segment],
+    sizes: Mapping[Segment, int],
+    most_bytes: int,
+    window: Window,
+    *,
+    growing: bool,
+) -> Iterator[list[Segment]]:
+    """Divide the ranges of a generation into the groups that become one segment each. ``growing``
+    says that the generation may get more writes."""
+    newest = ranges[-_NEWEST:] if growing else []
+    group: list[Segment] = []
+    periods: set[int] = set()
+    size = 0
+    for segment in ranges[: len(ranges) - len(newest)]:
+        period = set[int]() if segment.empty else {window.period(segment)}
+        full = len(group) == _MOST_SOURCES or size + sizes.get(segment, 0) > most_bytes
+        if group and (full or len(periods | period) > 1 or _separate(group[-1], segment, window)):
+            yield group
+            group, periods, size = [], set[int](), 0
+        group.append(segment)
+        periods |= period
+        size += sizes.get(segment, 0)
+    # The last group will be merged again. A large segment joins it only when as many bytes have
+    # followed, so each write is copied a logarithmic number of times, as in an LSM tree.
+    while growing and group and 2 * sizes.get(group[0], 0) > size:
+        size -= sizes[group[0]]
+        yield [group.pop(0)]
+    yield group
+    yield from ([segment] for segment in newest)
+
+
+def _separate(earlier: Segment, later: Segment, window: Window) -> bool:
+    """Return whether two neighbours must stay in different files. That is so if writes are missing
+    between them (H3), or if a bookmark needs the earlier one and would keep both for ever."""
+    start = Position(earlier.generation, earlier.after)
+    bookmarked = any(start < position <= earlier.position for position in window.bookmarks)
+    return bookmarked or earlier.through < later.after
+
+
+# Checkpoints.
+
+
+def surplus_checkpoints(timeline: Timeline, window: Window) -> list[Segment]:
+    """Return the checkpoints to delete, children first. Each of them can be rebuilt from an earlier
+    checkpoint and the writes in between."""
+    checkpoints = timeline.checkpoints()
+    kept = {*checkpoints[-_NEWEST:], *_irreplaceable(timeline, window), *_spaced(timeline, window)}
+    for position in window.bookmarks:
+        with suppress(Gap):
+            kept.update(timeline.plan(Origin(timeline.history, position)).chain)
+    needed = {segment for checkpoint in kept for segment in timeline.chain(checkpoint)}
+    return [checkpoint for checkpoint in reversed(checkpoints) if checkpoint not in needed]
+
+
+def _irreplaceable(timeline: Timeline, window: Window) -> Iterator[Segment]:
+    """Yield the checkpoints that the writes before them do not replace. That includes those whose
+    writes expire soon: another node may be deleting these from the bucket at this moment, because
+    it has seen the checkpoint there (H8)."""
+    soon = window.cutoff + min(_EXPIRES_SOON_NS, window.keep // PERIODS)
+    checkpoints = timeline.checkpoints()
+    # Without the cluster's time, this node cannot tell which writes expire soon.
+    yield from checkpoints[:1] if clock.estimate().agreed else checkpoints
+    for earlier, later in pairwise(checkpoints):
+        same_generation = earlier.generation == later.generation
+        covered = timeline.covers(later.generation, earlier.through, later.through)
+        if later.time <= soon or not (same_generation and covered):
+            yield later
+
+
+def _spaced(timeline: Timeline, window: Window) -> Iterator[Segment]:
+    """Yield one checkpoint of each period, so that the writes before it can expire, and one base if
+    the period has any. A busy database keeps more, so that a restore replays about half as many
+    entries as it goes back. Only bases and their children count, because a deeper checkpoint would
+    keep its whole chain."""
+    shallow = [segment for segment in timeline.checkpoints() if len(timeline.chain(segment)) <= 2]
+    periods: set[int] = set()
+    periods_with_base: set[int] = set()
+    last_kept = 0
+    for checkpoint, following in pairwise(shallow):
+        period = window.period(checkpoint)
+        age = timeline.archived(checkpoint.generation) - following.through
+        far = following.through - last_kept > max(CHECKPOINT_ENTRIES, age // 2)
+        if far or period not in (periods if checkpoint.parent else periods_with_base):
+            yield checkpoint
+            last_kept = checkpoint.through
+            periods.add(period)
+            if not checkpoint.parent:
+                periods_with_base.add(period)
+    yield from shallow[-1:]
+
+
+def stale_head(timeline: Timeline, cutoff: int) -> Position | None:
+    """Return the head if it needs a new checkpoint, or else None. Without one, pages and writes
+    from before ``cutoff`` (Unix nanoseconds) would keep deleted rows for ever: a hibernating
+    database makes no checkpoint, and one with few writes may take months."""
+    if (head := timeline.head()) is None:
+        return None
+    plan = timeline.plan(Origin(timeline.history, head))
+    return head if is_stale(plan, timeline.history, cutoff) else None
+
+
+def is_stale(plan: Plan, history: str, cutoff: int) -> bool:
+    """Return whether a plan of this history needs segments from before ``cutoff`` (Unix
+    nanoseconds), which a new checkpoint would let expire."""
+    needed = [segment for segment in plan.segments if not segment.empty]
+    if [segment.kind for segment in needed] in ([], ["checkpoint"]):
+        return False
+    expired = [segment for segment in needed if segment.time <= cutoff]
+    # A young fork goes on sharing the checkpoints of its source, however old these are.
+    shared = all(segment.kind == "checkpoint" and segment.history != history for segment in expired)
+    return not shared or expired == needed

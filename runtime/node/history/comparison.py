@@ -1,0 +1,155 @@
+"""Compares a snapshot that has no witness with its replica's own history.
+
+Up to Torpor 0.4.0, a power cut could put old contents under a snapshot's new index. History still
+has the lost writes, so it can replace such a snapshot. But the replica may have served since, and
+have acknowledged further writes on top of the old contents. Then it has *diverged*: history lacks
+the later writes, and the replica the earlier ones. Only an operator can choose between the two.
+
+A later checkpoint is a copy of the wrong snapshot, and would agree with it. So the comparison
+follows the writes from the oldest state that history has.
+
+See ``specs/design/rqlite.md#power-cuts``.
+"""
+
+from __future__ import annotations
+
+import io
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from protocol.wire.records import Origin, Position
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.common.pages.layout import PAGE, STATE_ROOT, empty_file
+from runtime.common.pages.log_check import LacksWrites, Row, row_after, row_of
+from runtime.common.pages.snapshot_files import newest_snapshot, snapshot_index
+from runtime.node.history.directory import History, last_entry, log_writes
+from runtime.node.history.errors import Gap
+from runtime.node.history.replay import replay
+from runtime.node.history.segment import Write, read_pages
+from runtime.node.rqlited import contents, verification
+
+_STATE_BYTES: Final = STATE_ROOT * PAGE
+"""The row of the table ``state`` is within so many bytes at the beginning of an outer file."""
+
+
+def compare(
+    history: History,
+    files: ReplicaFiles,
+    generation: int,
+    poll: Callable[[], None],
+    *,
+    has_room: bool,
+) -> None:
+    """Check that the snapshot of a stopped replica has all writes that history has up to its index.
+    This blocks. ``poll`` is called often, and may raise to cancel. Unless the disk ``has_room`` for
+    a copy of the database, only the heads are compared, and not the pages.
+
+    Raises:
+        LacksWrites: History's state at that index can replace the snapshot without a loss.
+        Diverged: Replacing the snapshot could lose other writes.
+        HistoryError: History lacks that state, or is damaged.
+        OSError: The disk has failed, or the heads differ and it has no room.
+    """
+    if (snapshot := newest_snapshot(files)) is None:
+        raise Gap("the replica was removed meanwhile")
+    actual = row_of(snapshot[0])
+    end = Position(generation, snapshot_index(files))
+    start = _first_position(history, files, end)
+
+    def writes() -> Iterator[Write]:
+        for write in history.between(generation, start.index, end.index):
+            poll()
+            yield write
+
+    files.temporary.mkdir(mode=0o700, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=files.temporary) as scratch:
+        copy = Path(scratch, "db.sqlite")
+        expected = _row_at(history, start, copy, poll)
+        last_change = start
+        # Whether the snapshot is a state that history has passed through. Without any write after
+        # the start, it cannot be a later one.
+        is_ancestor = actual.head == expected.head or next(writes(), None) is None
+        for write in writes():
+            before = expected
+            expected = row_after(before, write.command)
+            is_ancestor |= actual.head == expected.head
+            if expected.head not in (before.head, None):
+                last_change = Position(generation, write.index)
+        if not has_room:
+            if expected.head == actual.head:
+                return
+            raise OSError("it differs from its history: make room for two copies of the database")
+        if expected.head != actual.head:
+            # That computation assumes that SQLite has accepted every batch. A replay is exact.
+            history.materialize(Origin(history.id, start), copy, poll)
+            replay(copy, (write.command for write in writes()))
+            expected = row_of(copy)
+        copy.unlink()
+
+        history.materialize(Origin(history.id, end), copy, poll)
+        replacement = row_of(copy)
+        can_replace = replacement.head == expected.head and expected.head is not None
+        if actual.head == expected.head and (not can_replace or _are_equal(snapshot[0], copy)):
+            return
+
+    harmless = (actual.head, None, _head_after_log(files, replacement))
+    if can_replace and is_ancestor and _head_after_log(files, actual) in harmless:
+        raise LacksWrites("it lacks writes that its history has")
+    raise verification.Diverged(
+        f"it has lost writes that its history has at {last_change}, and may have taken others since"
+    )
+
+
+def _first_position(history: History, files: ReplicaFiles, end: Position) -> Position:
+    """Return the oldest position from which history has all writes up to ``end``. If an earlier
+    snapshot had a witness, the writes before that one are left out."""
+    timeline = history.timeline()
+    starts = [
+        segment.position
+        for segment in timeline.segments
+        if segment.kind in ("link", "checkpoint")
+        and (segment.history, segment.generation) == (history.id, end.generation)
+        and segment.position <= end
+        and timeline.covers(end.generation, segment.through, end.index)
+        and timeline.holds(Origin(history.id, segment.position))
+    ]
+    witness = verification.witnessed(files)
+    checked = [start for start in starts if witness is not None and start.index <= witness.at]
+    return max(checked) if checked else min(starts, default=end)
+
+
+class _FirstPages(io.BytesIO):
+    """A file that discards what is written beyond :data:`_STATE_BYTES`."""
+
+    def write(self, data: Any, /) -> int:
+        return super().write(data[: max(0, _STATE_BYTES - self.tell())])
+
+
+def _row_at(history: History, position: Position, scratch: Path, poll: Callable[[], None]) -> Row:
+    """Compute the row of a position. That writes only a few pages to the file ``scratch``."""
+    plan = history.timeline().plan(Origin(history.id, position))
+    pages = _FirstPages(empty_file())
+    read_pages(((history.file(segment), segment) for segment in plan.chain), pages, poll)
+    scratch.write_bytes(pages.getvalue())
+    row = row_of(scratch)
+    for step in plan.steps:
+        for write in history.writes(step):
+            row = row_after(row, write.command)
+    return row
+
+
+def _are_equal(snapshot: Path, copy: Path) -> bool:
+    """Compare all pages, because a torn snapshot can have the right head."""
+    try:
+        return contents.digest_of_file(snapshot) == contents.digest_of_file(copy)
+    except contents.Unreadable:
+        return False
+
+
+def _head_after_log(files: ReplicaFiles, row: Row) -> int | None:
+    """Return the head that the replica reaches if it starts from a snapshot with this row."""
+    for write in log_writes(files, snapshot_index(files), last_entry(files)[1]):
+        row = row_after(row, write.command)
+    return row.head

@@ -1,0 +1,227 @@
+"""Erases dropped databases on all nodes and in the bucket (``torpor drop --erase``).
+
+Any node may have some of a database, since members change. So an erasure is done only when every
+node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those
+that have not confirmed it. A node that was down thus gets it from whichever is up at its return.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from protocol.report.advice import Finding
+from runtime.common.machine import clock, randomness, state_files, threads, timeouts, uploads
+from runtime.common.machine.directories import Directories
+from runtime.common.operations import history as operations
+from runtime.common.operations.admin import DROP
+from runtime.common.operations.declaration import OneDatabase, Rejected
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
+from runtime.node.history.handlers.origins import internal_of
+from runtime.node.history.service import Histories
+from runtime.node.network.peer_query import WITHIN, PeerQuery
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Erased, Request, Service, handles
+
+FILE: Final = "erasures.json"
+_REPEAT_S: Final = 2.0
+_WAIT_S: Final = 10.0
+"""How long a request waits for live nodes that report an obstacle. The erasure then goes on."""
+_DELETING_S: Final = 300.0
+"""How long it waits for live nodes that are slow to respond, because they delete gigabytes."""
+_POLL_S: Final = 0.1
+
+
+class Order(msgspec.Struct, frozen=True):
+    id: str
+    database: str
+    """APP/NAME."""
+    internal: str
+    incarnations: tuple[str, ...]
+    before: float
+    """Other incarnations of the name that were dropped before this Unix time are erased too: a
+    node that is down may be the only one that knows them. 0: none."""
+
+
+class Erasures(Service):
+    """Stores the orders to erase databases, repeats them to other nodes, and has every service of
+    this node run them."""
+
+    def __init__(
+        self, node: LocalNode, directories: Directories, histories: Histories, dropped: Dropped
+    ) -> None:
+        self._node, self._state, self._directories = node, node.state, directories
+        self._histories, self._dropped = histories, dropped
+        self._file = state_files.Durable(directories.data_dir / FILE)
+        self._orders = state_files.read(self._file.path, dict[str, Order])
+        self._answers: dict[str, dict[str, str]] = {}
+        """For each order and peer, the reason why the erasure is not done there, or an empty string
+        if it is."""
+        self._lock = trio.Lock()
+        self._keep = PeerQuery(node.network, node.peer, "keep erasure", str, self._on_keep)
+        self._erase = PeerQuery(node.network, node.peer, "erase", str, self._on_erase)
+
+    @handles(operations.ERASE)
+    async def order(self, given: operations.Erase, request: Request) -> dict[str, Any]:
+        """Erase the dropped databases of a name."""
+        # The members of a database that is dropped here may not have noted that yet.
+        dropped = await self._drop(given, request) if given.drop else []
+        internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
+        notes = [*map(latest, await self._dropped.everywhere(given.app))]
+        pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
+        # An incarnation is erased only if it is known to belong to this name, whoever names it.
+        known = {note.incarnation for note in notes if note.internal == internal}
+        known = known.union(dropped, *(earlier.incarnations for earlier in pending))
+        erased = known & {given.incarnation} if given.incarnation else known
+        before = 0.0 if given.incarnation else clock.now()
+        order = Order(randomness.name(), database, internal, tuple(sorted(erased)), before)
+        stored = await self._keep.send(self._node.live(), msgspec.json.encode(order).decode())
+        if because := stored.get(self._state.config.peer):
+            raise Rejected(
+                f"the database is not erased yet, so run the command again: {because}",
+                "storage-failed",
+            )
+        waiting = await self._until_erased(order)
+        children = [(note.incarnation, note.origins, note.name) for note in notes] + [
+            (record.incarnation, origins_of(record), record.creation.name)
+            for record in self._state.records.values()
+            if record.creation.app == given.app
+        ]
+        detail = f"it is erased on all {len(self._state.known)} nodes"
+        if waiting:
+            detail = f"it is not erased yet; this goes on by itself: {self._why(waiting)}"
+        elif not erased:
+            detail = "no node has a dropped database of this name"
+        return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
+
+    async def _until_erased(self, order: Order) -> dict[str, str]:
+        """Repeat the order until the live nodes have confirmed it, or the time is up. Returns the
+        nodes that are not done, each with the reason."""
+        deadline = trio.current_time() + _WAIT_S
+        latest_deadline = trio.current_time() + _DELETING_S
+        while True:
+            sent_at = trio.current_time()
+            waiting = await self._push(order)
+            now = trio.current_time()
+            if now >= sent_at + WITHIN:
+                deadline = min(now + _WAIT_S, latest_deadline)
+            if now > deadline or not waiting.keys() & self._node.live():
+                return waiting
+            await trio.sleep(_POLL_S)
+
+    async def _drop(self, given: operations.Erase, request: Request) -> list[str]:
+        """Drop the database that has the name now, and return a list with its incarnation. The list
+        is empty if it was dropped before."""
+        try:
+            incarnation = self._node.record(given.app, given.name, given.incarnation).incarnation
+        except Rejected:
+            return []
+        target = OneDatabase(app=given.app, name=given.name, incarnation=incarnation)
+        await self._node.call(DROP, target, request)
+        return [incarnation]
+
+    def problems(self) -> list[Finding]:
+        waiting = {order.database: self._waiting(order) for order in self._orders.values()}
+        return [
+            Finding(
+                "warning", "erasing", f"{name} is not erased yet: {self._why(left)}", databases=1
+            )
+            for name, left in waiting.items()
+            if left
+        ]
+
+    async def run(self) -> None:
+        """Repeat each order until all nodes have confirmed it, and then forget it. Runs until
+        cancelled."""
+        while True:
+            await timeouts.sleep_until_poll(_REPEAT_S)
+            for order in [] if self._state.syncing else [*self._orders.values()]:
+                if not await self._push(order):
+                    del self._orders[order.id]
+                    self._answers.pop(order.id, None)
+                    self._file.changed = True
+            await self._file.store(self._orders)
+
+    def _waiting(self, order: Order) -> dict[str, str]:
+        answers, state = self._answers.get(order.id, {}), self._state
+        every = {peer: answers.get(peer, "has not responded") for peer in state.known}
+        return {peer: why for peer, why in every.items() if why and peer not in state.retired}
+
+    def _why(self, waiting: dict[str, str]) -> str:
+        return ", ".join(
+            f"{self._node.names.shown().get(peer, peer)} {why}" for peer, why in waiting.items()
+        )
+
+    async def _push(self, order: Order) -> dict[str, str]:
+        """Send the order to the live nodes that have not confirmed it. Returns the nodes that are
+        still not done, each with the reason."""
+        peers = self._waiting(order).keys() & self._node.live()
+        answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
+        self._answers.setdefault(order.id, {}).update(answers)
+        return self._waiting(order)
+
+    async def _on_keep(self, subject: str) -> str:
+        order = msgspec.json.decode(subject, type=Order)
+        self._orders[order.id], self._file.changed = order, True
+        return await self._file.store(self._orders)
+
+    async def _on_erase(self, subject: str) -> str:
+        try:
+            async with self._lock:
+                # Shield the erasure, because a large one takes longer than its sender waits.
+                with trio.CancelScope(shield=True):
+                    return await self._erase_here(msgspec.json.decode(subject, type=Order))
+        except (OSError, HistoryError) as error:
+            return f"cannot delete it: {error}"
+        raise AssertionError
+
+    async def _erase_here(self, order: Order) -> str:
+        state, directories = self._state, self._directories
+        if state.syncing or any(
+            incarnation in state.records or incarnation in state.replicas
+            for incarnation in order.incarnations
+        ):
+            return "has not dropped it yet"
+        aside = await threads.run(directories.aside)
+        since: dict[str, float] = {
+            directory.files.incarnation: directory.since
+            for directory in aside
+            if directory.files.name == order.internal
+        }
+        since |= {
+            note.incarnation: note.time
+            for note in self._dropped.notes.values()
+            if note.internal == order.internal
+        }
+        earlier = {
+            incarnation for incarnation, at in since.items() if at < order.before
+        } - state.records.keys()
+        erased = earlier.union(order.incarnations)
+        # The kernel has dated the files by this machine's own clock.
+        before = order.before and order.before + clock.wall() - clock.now()
+        for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
+            if file.read_text() == order.internal and file.stat().st_mtime < before:
+                await self._histories.delete(file.parent.name)
+        await threads.run(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
+        app, name = order.database.split("/")
+        left: list[str] = []
+        for incarnation in sorted(erased):
+            await self._dropped.delete(order.internal, incarnation)
+            database = Erased(app, name, incarnation)
+            left += [await service.erase(database) for service in self._node.services]
+        return next(filter(None, left), "")
+
+
+def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
+    """Return the names of the databases that began with the rows of an erased one, directly or
+    through other forks."""
+    found, names = set(erased), set[str]()
+    while new := [
+        child for child in children if child[0] not in found and found.intersection(child[1])
+    ]:
+        found.update(incarnation for incarnation, _, _ in new)
+        names.update(name for _, _, name in new)
+    return sorted(names)

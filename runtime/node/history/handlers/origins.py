@@ -1,0 +1,139 @@
+"""Gives a name the contents of an origin: the last step of an import and of an undrop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from typing import Final
+
+import trio
+from attrs import frozen
+
+from protocol.cluster import quotas
+from protocol.ids import DatabaseName, InvalidName
+from protocol.inputs import CreateFrom
+from protocol.reconfigure.successor import overtaken
+from protocol.wire.records import EMPTY, Origin, Position
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import OneDatabase, Rejected
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers.reconfiguration import restore
+from runtime.node.history.handlers.serving import Serving
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Request, Service, handles
+
+_BUSY_S: Final = 5.0
+"""How long a creation waits for another one of the same name, which may still fail."""
+_POLL_S: Final = 0.05
+
+
+@frozen
+class Contents:
+    origin: Origin
+    sources: tuple[str, ...]
+    """The nodes that have the origin."""
+    size: int
+    """The size of the database in bytes."""
+    replicas: int = 0
+    """The number of replicas if a new database is created, or 0 for the number in the settings."""
+
+
+@frozen
+class Origins(Service):
+    """Creates or replaces databases through the engine. ``room(app, incarnation)`` returns the
+    bytes that the application may still store if that database is not counted, or None if it has no
+    limit."""
+
+    node: LocalNode
+    serving: Serving
+    room: Callable[[str, str], int | None]
+
+    async def put(
+        self,
+        request: Request,
+        app: str,
+        name: str,
+        contents: Contents,
+        *,
+        replace: bool,
+        only: str = "",
+        unless_after: Position | None = None,
+    ) -> tuple[str, str]:
+        """Create the database, or with ``replace`` restore the one that has the name. The caller
+        then waits with :meth:`Serving.until_served`.
+
+        Args:
+            only: Fail unless this incarnation has the name.
+            unless_after: Fail with ``not-empty`` if its log ends after this position.
+
+        Returns:
+            The incarnation, and the position that undoes a restore, which is empty for a creation.
+
+        Raises:
+            Rejected: ``not-empty`` if the name is taken, ``quota-reached``, and the engine's.
+        """
+        living = [*self.node.state.living(internal_of(app, name))]
+        there = next((record.incarnation for record in living if record.phase != "quarantined"), "")
+        if only and there != only:
+            raise Rejected(f"{app}/{name} was dropped meanwhile", "conflict")
+        if there and not replace:
+            raise Rejected(f"{app}/{name} exists: replace it, or use another name", "not-empty")
+        if (room := self.room(app, there)) is not None and contents.size > room:
+            detail = f"it has {contents.size} bytes, and {app} has room for {max(0, room)} more"
+            raise Rejected(detail, "quota-reached")
+        if 0 < (limit := quotas.of_database(self.node.state, there)) < contents.size:
+            detail = f"it has {contents.size} bytes, and {app}/{name} may have {limit}"
+            raise Rejected(detail, "quota-reached")
+        origin, sources = contents.origin, contents.sources
+        if there:
+            await self.serving.before_restore(request, there, origin, sources, contents.size)
+            receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)
+            if overtaken(unless_after, receipt.undo):
+                raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
+            return there, str(receipt.undo)
+        with self.serving.step(f"{app}/{name}", "copying it to its members"):
+            answer = await self.node.operate(
+                lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
+            )
+        if answer.problem is not None:
+            raise Rejected(
+                answer.detail, "not-empty" if answer.problem == "exists" else answer.problem
+            )
+        return answer.detail, ""
+
+    @handles(operations.CREATE_NEW)
+    async def create(self, given: OneDatabase, request: Request) -> dict[str, str]:
+        """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
+        whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""
+        until = trio.current_time() + _BUSY_S
+        while True:
+            try:
+                contents = Contents(EMPTY, (), size=1)
+                incarnation, _ = await self.put(
+                    request, given.app, given.name, contents, replace=False
+                )
+                return {"id": incarnation}
+            except Rejected as rejected:
+                if rejected.problem == "not-empty":
+                    detail = f"database with name {given.name} already exists"
+                    raise Rejected(detail, "exists") from None
+                if rejected.problem != "busy" or trio.current_time() > until:
+                    raise
+            await trio.sleep(_POLL_S)
+
+
+def internal_of(app: str, name: str) -> str:
+    """Return the internal name of a database. Raises :class:`Rejected` if the name is not valid."""
+    try:
+        return DatabaseName(app, name).internal
+    except InvalidName as error:
+        raise Rejected(str(error), "invalid-name") from None
+
+
+@contextmanager
+def explained() -> Generator[None]:
+    """Turn the errors of a history and of the disk into :class:`Rejected`."""
+    try:
+        yield
+    except (HistoryError, OSError) as error:
+        raise Rejected(f"this node's history has failed: {error}", "storage-failed") from None

@@ -1,0 +1,418 @@
+"""The node's side of history: its log, bookmarks, forks, restores and files of past states.
+
+A request names a point in the past as people do. It is resolved to a position here, and checked
+against the history, before the engine sees it. So a point that is not in history changes nothing.
+
+This is also where forks expire, because the engine has no wall clock.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import heapq
+import math
+import re
+import shutil
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+import structlog
+import trio
+
+from protocol import limits
+from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
+from protocol.wire.records import Origin, Position, Record
+from runtime.common.machine import clock, randomness, threads, timeouts
+from runtime.common.machine.directories import matching
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import PAGE, Identity, Named, Rejected, RowCounts
+from runtime.common.operations.history import NOW
+from runtime.node.history import errors, search
+from runtime.node.history.handlers.reconfiguration import restore
+from runtime.node.history.handlers.serving import Serving
+from runtime.node.history.service import Histories
+from runtime.node.network.peer_query import WITHIN, PeerQuery
+from runtime.node.services.audit import AuditLog
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Erased, Request, Service, handles
+from torpor import units
+
+DIRECTORY: Final = ".past"
+"""The folder in the data directory for files on their way to a gateway worker. It is emptied at
+each start."""
+EXPIRY: Final = Identity("ttl", "", "operator")
+"""Who drops an expired fork, in the audit log."""
+LONGEST_TTL_S: Final = 365 * 86400.0
+_TICK_S: Final = 2.0
+_HANDOVER_S: Final = 60.0
+"""Seconds after which a file that was made for a worker is deleted. A worker takes its file at
+once, so by then it has ended or given up."""
+_DROPS: Final = 32
+"""Expired forks that one node drops at a time."""
+_POLL_S: Final = 0.005
+_ROUNDING_NS: Final = 1_000
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_POSITION: Final = re.compile(r"[0-9]{1,15}\.[0-9]{1,15}")
+_UNIX_TIME: Final = re.compile(r"[0-9]{10}(\.[0-9]{1,9})?")
+"""No database reaches a generation of ten digits, so this is no position."""
+_BOOKMARK: Final = re.compile(rf"[A-Za-z][A-Za-z0-9._-]{{0,{limits.BOOKMARK_NAME - 1}}}")
+_FORMS: Final = (
+    "give a position (3.1042), a duration ago (10m), a time with its zone (2026-01-31T12:00:00Z) "
+    "or a bookmark"
+)
+
+_Result = TypeVar("_Result", bound=msgspec.Struct)
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Past(Service):
+    """Runs the operations on a database's past. ``fits_again`` returns whether this node's quota
+    has room for a copy of a database."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        histories: Histories,
+        serving: Serving,
+        audit: AuditLog,
+        fits_again: Callable[[str], bool],
+    ) -> None:
+        self._node, self._state, self._histories, self._audit = node, node.state, histories, audit
+        self._serving = serving
+        self._directory = node.data_dir / DIRECTORY
+        self._handed: dict[Path, float] = {}
+        """The files that workers were given → when they are deleted, by trio's clock."""
+        self._expiries: list[tuple[int, str]] | None = None
+        """A heap of the forks that expire, by their Unix time. It is made at the first tick, and
+        may have duplicates and forks that were dropped."""
+        self._due: set[str] = set()
+        self._expiring: set[str] = set()
+        node.on_record.append(self._note_expiry)
+        self._spread = PeerQuery(node.network, node.peer, "bookmark", bool, self._knows)
+        self._room = PeerQuery(node.network, node.peer, "fork room", bool, fits_again)
+
+    # Points in the past.
+
+    async def _position(self, record: Record, at: str, before: str = "") -> Position:
+        """The position that ``at`` names, or the one before the write at ``before``."""
+        resolve, incarnation = self._histories.resolve, record.incarnation
+        with explained():
+            if before:
+                return await resolve(incarnation, before=parse_position(before, "before"))
+            if at == NOW:
+                return await resolve(incarnation)
+            if _POSITION.fullmatch(at) and not _UNIX_TIME.fullmatch(at):
+                return await resolve(incarnation, at=Position.parse(at))
+            if _BOOKMARK.fullmatch(at):
+                return await resolve(incarnation, at=_bookmarked(record, at))
+            if units.seconds(at) is not None and not clock.estimate().agreed:
+                detail = f"no majority of the nodes' clocks confirms when {at} ago was"
+                raise Rejected(f"{detail}: try again, or give a time or a position", "unavailable")
+            return await resolve(incarnation, time=moment(at, clock.now_ns()))
+
+    @handles(operations.RESOLVE)
+    async def resolve(self, given: operations.Resolve, request: Request) -> operations.Resolved:
+        if given.before and given.at != NOW:
+            raise Rejected("give either at or before", "bad-request")
+        record = request.record
+        position = await self._position(record, given.at, given.before)
+        return operations.Resolved(record.incarnation, str(position))
+
+    @handles(operations.PRESENT)
+    async def present(self, _given: Named, request: Request) -> operations.Resolved:
+        incarnation = request.record.incarnation
+        with explained():
+            position = await self._histories.resolve(incarnation, wake=False)
+        return operations.Resolved(incarnation, str(position))
+
+    @handles(operations.HISTORY)
+    async def history(self, given: operations.Search, request: Request) -> operations.HistoryPage:
+        before = parse_position(given.cursor, "cursor") if given.cursor else None
+        with explained():
+            page = await self._histories.entries(
+                request.record.incarnation,
+                grep=given.grep,
+                table=given.table,
+                min_rows=given.min_rows,
+                before=before,
+                limit=min(given.limit, PAGE),
+            )
+        entries = [
+            operations.HistoryEntry(
+                str(entry.position),
+                entry.time / 1e9,
+                [*entry.statements],
+                [*entry.keys],
+                [*entry.requests],
+                [*map(_write, entry.parts)],
+            )
+            for entry in page.entries
+        ]
+        return operations.HistoryPage(entries, [*page.gaps], page.cursor and str(page.cursor))
+
+    @handles(operations.MATERIALIZE)
+    async def materialize(
+        self, given: operations.Materialize, request: Request
+    ) -> operations.PastFile:
+        record = request.record
+        position = await self._position(record, given.at)
+        path = self._directory / "files" / f"{record.incarnation}.{randomness.name()}"
+        try:
+            with explained():
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                await self._histories.materialize(record.incarnation, position, path)
+        finally:
+            self._handed[path] = trio.current_time() + _HANDOVER_S
+        return operations.PastFile(str(path.absolute()))
+
+    async def erase(self, erased: Erased) -> str:
+        """Delete the files of a database that no worker has taken. Raises OSError."""
+        for path in await threads.run(matching, self._directory, f"files/{erased.incarnation}.*"):
+            await threads.run(partial(path.unlink, missing_ok=True))
+        return ""
+
+    # Bookmarks.
+
+    @handles(operations.BOOKMARKS)
+    def bookmarks(self, _given: Named, request: Request) -> operations.Bookmarks:
+        bookmarked = request.record.bookmarked
+        return operations.Bookmarks({name: str(at) for name, at in bookmarked.items()})
+
+    @handles(operations.SET_BOOKMARK)
+    async def bookmark(
+        self, given: operations.SetBookmark, request: Request
+    ) -> operations.Resolved:
+        record = request.record
+        if given.name == NOW or not _BOOKMARK.fullmatch(given.name):
+            raise Rejected(
+                f"a bookmark's name begins with a letter, has at most {limits.BOOKMARK_NAME} "
+                f"letters, digits, dots, - and _, and is not {NOW!r}",
+                "bad-request",
+            )
+        position = await self._position(record, given.at)
+        with explained():
+            await self._histories.archive_everywhere(record.incarnation)
+        await self._set(record.incarnation, given.name, position)
+        return _audited(request, operations.Resolved(record.incarnation, str(position)))
+
+    @handles(operations.DELETE_BOOKMARK)
+    async def delete_bookmark(
+        self, given: operations.DeleteBookmark, request: Request
+    ) -> operations.Resolved:
+        record = request.record
+        position = _bookmarked(record, given.name)
+        await self._set(record.incarnation, given.name, None)
+        return _audited(request, operations.Resolved(record.incarnation, str(position)))
+
+    async def _set(self, incarnation: str, name: str, position: Position | None) -> None:
+        """Set a bookmark, or delete it if ``position`` is None. This also waits for the live nodes,
+        so that the client's next request finds the change on any of them."""
+        await self._node.command(lambda number: SetBookmark(0, number, incarnation, name, position))
+        change = self._change(incarnation, name)
+        await self._spread.send(self._node.live(), f"{incarnation} {name} {change}")
+
+    def _change(self, incarnation: str, name: str) -> int:
+        record = self._state.records.get(incarnation)
+        bookmarks = record.bookmarks if record else ()
+        return max((bookmark.change for bookmark in bookmarks if bookmark.name == name), default=0)
+
+    async def _knows(self, subject: str) -> bool:
+        with suppress(ValueError), trio.move_on_after(WITHIN):
+            incarnation, name, change = subject.split()
+            while self._change(incarnation, name) < int(change):  # noqa: ASYNC110 (the engine's state)
+                await trio.sleep(_POLL_S)
+            return True
+        return False
+
+    # Forks and restores.
+
+    @handles(operations.FORK)
+    async def fork(self, given: operations.Fork, request: Request) -> operations.Forked:
+        """Create a new database from a point in this one's history. The source's members are
+        preferred as the fork's members, since they only need to make hard links."""
+        record, scope = request.record, request.caller.scope
+        if given.at != NOW and scope not in ("admin", "operator"):
+            detail = f"this key is for scope {scope}; the past has deleted rows, and needs admin"
+            raise Rejected(detail, "forbidden")
+        ttl_s = units.seconds(given.ttl) if isinstance(given.ttl, str) else given.ttl
+        if given.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
+            raise Rejected("ttl is 1 s to 365 days: seconds, or a duration as 1h", "bad-request")
+        origin = Origin(record.incarnation, await self._position(record, given.at))
+        app, sources = record.creation.app, self._histories.members(record.incarnation)
+        # Each node counts its own replicas, and this one may have none of them.
+        room = await self._room.send(self._node.live() & {*sources}, record.incarnation)
+        if not all(room.values()):
+            detail = f"the size limit of {app} has no room for a copy of this database"
+            raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
+        expires = math.ceil(clock.latest() + ttl_s) if ttl_s else 0
+        incarnation = await self._node.command(
+            lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
+        )
+        forked = operations.Forked(given.name, incarnation, str(origin.position), expires or None)
+        _audited(request, forked)
+        await self._serving.until_served(incarnation, f"the fork {given.name} is created")
+        return forked
+
+    @handles(operations.RESTORE)
+    async def restore(self, given: operations.Restore, request: Request) -> operations.Restored:
+        """Restore a database to a point in its history. A repeated request is answered from its
+        receipt before its point is resolved, because by now ``10m`` or a bookmark may mean another
+        position."""
+        if bool(given.at) == bool(given.before) or given.at == NOW:
+            raise Rejected("give either at or before, with a point in the past", "bad-request")
+        record, incarnation = request.record, request.record.incarnation
+        client = _digest(request.idempotency_key or randomness.name(32))
+        key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
+        used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
+        if used and key not in used:
+            raise Rejected(
+                "this idempotency key was used for another restore", "idempotency-key-reused"
+            )
+        size = 0
+        if (receipt := record.receipt(key)) is None:
+            origin = Origin(incarnation, await self._position(record, given.at, given.before))
+            size = await self._serving.before_restore(request, incarnation, origin, key=key)
+            receipt = await restore(self._node, incarnation, origin, key=key)
+        restored = operations.Restored(str(receipt.restored), str(receipt.undo), bool(used))
+        _audited(request, restored)
+        done = f"it is restored to {receipt.restored}, and a restore to {receipt.undo} undoes that"
+        await self._serving.until_served(incarnation, done, size)
+        return restored
+
+    # Expiry.
+
+    async def run(self) -> None:
+        """Until cancelled, drop expired forks, and delete the files that no worker has taken."""
+        await threads.run(shutil.rmtree, self._directory, True)
+        async with trio.open_nursery() as nursery:
+            while True:
+                await timeouts.sleep_until_poll(_TICK_S)
+                for record in self._expired():
+                    self._expiring.add(record.incarnation)
+                    nursery.start_soon(self._drop, record)
+                for path in [key for key, at in self._handed.items() if at < trio.current_time()]:
+                    del self._handed[path]
+                    with suppress(OSError):
+                        await threads.run(path.unlink)
+
+    def _note_expiry(self, incarnation: str) -> None:
+        record = self._state.records.get(incarnation)
+        if self._expiries is not None and record is not None and record.creation.expires:
+            heapq.heappush(self._expiries, (record.creation.expires, incarnation))
+
+    def _expired(self) -> Iterable[Record]:
+        """Return the next few expired forks of whose members this node is the coordinator."""
+        records = self._state.records
+        if self._expiries is None:
+            self._expiries = []
+            for incarnation in records:
+                self._note_expiry(incarnation)
+        while self._expiries and self._expiries[0][0] <= clock.earliest():
+            self._due.add(heapq.heappop(self._expiries)[1])
+        self._due = {incarnation for incarnation in self._due if incarnation in records}
+        due = [
+            records[incarnation]
+            for incarnation in sorted(self._due - self._expiring)
+            if self._node.coordinates(records[incarnation].peers)
+        ]
+        return due[: max(0, _DROPS - len(self._expiring))]
+
+    async def _drop(self, record: Record) -> None:
+        """Drop an expired fork. If that fails, the next tick tries again."""
+        creation = record.creation
+        try:
+            await self._node.command(lambda number: DropDatabase(0, number, record.incarnation))
+            what = {"app": creation.app, "name": creation.name, "incarnation": record.incarnation}
+            self._audit.record(EXPIRY, "drop", what, "ok")
+        except Rejected as rejected:
+            log.warning(
+                "expired fork not dropped", database=creation.internal, because=str(rejected)
+            )
+        finally:
+            self._expiring.remove(record.incarnation)
+
+
+def _write(part: search.Part) -> operations.HistoryWrite:
+    effect, tables = part.effect, None
+    if effect is not None:
+        tables = {
+            name: RowCounts(counts.inserted, counts.updated, counts.deleted)
+            for name, counts in effect.tables.items()
+        }
+    schema = effect is not None and effect.schema
+    return operations.HistoryWrite(part.request, part.key, [*part.statements], tables, schema)
+
+
+def _audited(request: Request, result: _Result) -> _Result:
+    """Add a result to the request's entry in the audit log, and return it. For a restore, the entry
+    then says how to undo it."""
+    request.audited |= msgspec.to_builtins(result)
+    return result
+
+
+def moment(text: str, now: int) -> int:
+    """The time that a duration before ``now``, Unix seconds or an ISO 8601 time with a zone
+    name, in Unix ns.
+
+    Raises:
+        Rejected: It is neither, or it is in the future.
+    """
+    if not _UNIX_TIME.fullmatch(text) and (ago := units.seconds(text)) is not None:
+        return now - round(min(ago, now / 1e9 - 1) * 1e9)
+    try:
+        if _UNIX_TIME.fullmatch(text):
+            # The time of a history's entry has lost its nanoseconds, and must still include it.
+            at = round(float(text) * 1e6) * 1000 + _ROUNDING_NS
+        else:
+            at = (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1) * 1000
+    except (ValueError, TypeError):
+        # A time without a zone cannot be subtracted, and raises TypeError.
+        raise Rejected(f"{text!r} is not a point in the past: {_FORMS}", "bad-request") from None
+    if at > now:
+        here = datetime.fromtimestamp(now / 1e9, UTC).isoformat(timespec="seconds")
+        raise Rejected(f"{text} is in the future: it is {here} here", "not-in-history")
+    return max(at, 1)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:20]
+
+
+def parse_position(text: str, what: str) -> Position:
+    if not _POSITION.fullmatch(text):
+        raise Rejected(f"{what} is a position from the history, such as 3.1042", "bad-request")
+    return Position.parse(text)
+
+
+def _bookmarked(record: Record, name: str) -> Position:
+    if (position := record.bookmarked.get(name)) is None:
+        known = ", ".join(record.bookmarked) or "none"
+        raise Rejected(
+            f"there is no bookmark {name!r}; this database has {known}", "not-in-history"
+        )
+    return position
+
+
+@contextmanager
+def explained() -> Generator[None]:
+    """Turn the errors of a history into those of a request."""
+    try:
+        yield
+    except errors.Gap as error:
+        raise Rejected(str(error), "not-in-history") from None
+    except errors.Unsettled as error:
+        raise Rejected(str(error), "hibernating") from None
+    except errors.Unavailable as error:
+        raise Rejected(str(error), "unavailable") from None
+    except errors.HistoryError as error:
+        raise Rejected(str(error), "storage-failed") from None
+    except OSError as error:
+        problem = "storage-low" if error.errno == errno.ENOSPC else "storage-failed"
+        raise Rejected(f"this node's disk has failed: {error.strerror}", problem) from None

@@ -1,0 +1,265 @@
+"""Restores a cluster from the bucket of an earlier one (``torpor init --from``).
+
+    init      copies the histories into the new cluster's prefix, and founds that cluster with the
+              old one's records, keys, limits and credentials; the records have no members yet
+    founder   gives each database members by a recovery, once enough nodes have joined (P68)
+    members   fetch a database from the new prefix at its first use, or else in the background
+
+A database keeps its incarnation, and so its tokens, positions and bookmarks. The cluster gets a new
+id and secret, so a machine of the old one can neither join it nor write to its prefix.
+
+See ``specs/design/backup.md#restoring-a-cluster``.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+from attrs import frozen
+
+from protocol.reconfigure import orders, successor
+from protocol.report.advice import Finding
+from protocol.state.founding import Founding
+from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.common.machine.directories import Directories
+from runtime.common.operations.declaration import Rejected
+from runtime.common.sql.sets import SYSTEM_APP
+from runtime.node.history.bucket import audit, backup
+from runtime.node.history.bucket.backup import Survey
+from runtime.node.history.bucket.catalog import Catalog, Database, Profile
+from runtime.node.history.bucket.copying import Copier
+from runtime.node.history.bucket.encryption import BucketError
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.bucket.source import thread
+from runtime.node.history.handlers import reconfiguration
+from runtime.node.history.handlers.backups import SUPERSEDED, WAIVER
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+
+_POLL_S: Final = 0.2
+_RETRY_S: Final = 1.0
+_RECOVERIES: Final = 8
+_SHOWN: Final = 10
+_SUCCESSORS_S: Final = 300.0
+
+log = structlog.stdlib.get_logger("bucket")
+
+
+@frozen
+class Request:
+    """What the operator wants restored.
+
+    Attributes:
+        source: The old cluster's prefix.
+        at: The time to restore, in Unix nanoseconds. None: the newest write.
+        partial: Go on although the backup is incomplete.
+        advance: Is called with 1 for each step of the work.
+    """
+
+    source: Prefix
+    at: int | None = None
+    partial: bool = False
+    advance: Callable[[int], object] = lambda _steps: None
+
+
+@frozen
+class Successor:
+    """The new cluster. ``prefix`` is None if it has no bucket."""
+
+    founder: str
+    replication_factor: int
+    prefix: Prefix | None
+
+
+@frozen
+class Prepared:
+    """The result of :func:`prepare`. ``report`` has lines for the operator. ``profile`` is None if
+    the backup has none."""
+
+    founding: Founding
+    profile: Profile | None
+    report: list[str]
+
+
+def prepare(
+    data_dir: Path, request: Request, settle: Callable[[Profile | None], Successor]
+) -> Prepared:
+    """Copy a backup, for the cluster that is about to be founded in ``data_dir``.
+
+    Args:
+        settle: Gets the old cluster's profile, and decides the settings of the new one.
+
+    Raises:
+        HistoryError: Also if something is missing and ``request.partial`` is not set.
+        OSError: The data directory cannot be written.
+    """
+    source = request.source
+    with tempfile.TemporaryDirectory(dir=data_dir, prefix=".survey-") as scratch:
+        spool = Path(scratch, "journal")
+        survey = backup.survey(source, spool, request.advance)
+        new = settle(survey.profile)
+        copier = Copier(source, spool, Directories(data_dir).histories, new.prefix, request.at)
+        losses = [*survey.losses, *copier.dropped_since(survey.dropped)]
+        _check(losses, request)  # Check the losses before the copy, which may take long.
+        if new.prefix is not None:
+            _clear(new.prefix, source)
+        old = [(database.latest, newest) for database, newest in survey.databases]
+        copies = copier.copy(old, request.advance)
+    losses += [loss for copied in copies for loss in copied.losses]
+    _check(losses, request)
+    records = tuple(
+        successor.unplaced(record, copied.generation, new.founder, new.replication_factor)
+        for (record, _), copied in zip(old, copies, strict=True)
+        if copied.generation is not None
+    )
+    limits = tuple(limit for limit in survey.limits if limit.key != WAIVER.key)
+    founding = Founding(records, tuple(survey.keys), limits)
+    if new.prefix is not None:
+        # An unreadable part of the audit log is reported, but does not prevent a restore.
+        errors = audit.copy(source.objects, new.prefix.objects)
+        losses += [f"the audit log is incomplete: {error}" for error in errors]
+        backup.mark_restored(new.prefix.objects, source.objects.cluster)
+        # Write the catalog last, because it is what makes this prefix a backup.
+        new.prefix.update(_catalog(founding, survey.profile))
+    younger = [
+        record.creation.label
+        for (record, _), copied in zip(old, copies, strict=True)
+        if copied.generation is None and not copied.losses
+    ]
+    return Prepared(founding, survey.profile, _report(request, survey, founding, younger, losses))
+
+
+def _check(losses: list[str], request: Request) -> None:
+    if losses and not request.partial:
+        raise BucketError(
+            f"the backup is incomplete: {_listed(losses)}. --partial restores the rest"
+        )
+
+
+def _listed(items: list[str]) -> str:
+    more = len(items) - _SHOWN
+    return "; ".join(items[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+
+
+def _clear(target: Prefix, source: Prefix) -> None:
+    """Delete what an attempt that was cut off has copied. A data directory that has kept an earlier
+    cluster's secret leads to that cluster's prefix, which must stay as it is."""
+    objects = target.objects
+    if objects.cluster == source.objects.cluster or objects.list("catalog"):
+        raise BucketError(
+            f"this data directory has the secret of the cluster {objects.cluster}, which has a "
+            "backup already; use an empty data directory"
+        )
+    objects.delete(stored.name for stored in objects.list("db"))
+
+
+def _catalog(founding: Founding, profile: Profile | None) -> Catalog:
+    return Catalog(
+        {record.incarnation: Database.of(record) for record in founding.records},
+        keys={key.digest: key for key in founding.keys},
+        limits={limit.key: limit for limit in founding.limits},
+        profiles={} if profile is None else {profile.credentials.ca_cluster: profile},
+    )
+
+
+def _report(
+    request: Request, survey: Survey, founding: Founding, younger: list[str], losses: list[str]
+) -> list[str]:
+    objects = request.source.objects
+    counts = f"{len(founding.records)} databases and {len(founding.keys)} API keys"
+    last = f", last written {backup.utc(survey.newest)}" if survey.newest else ""
+    lines = [f"{objects.url}/{objects.cluster} has {counts}{last}"]
+    if request.at is not None:
+        lines.append(f"each database has the rows of {backup.utc(request.at / 1e9)}")
+    if younger:
+        lines.append(f"warning: created after that time, and left out: {_listed(younger)}")
+    if survey.profile is None:
+        lines.append(
+            "warning: the backup has no credentials, so clients need new tokens and a new CA"
+        )
+    return lines + [f"warning: {loss}" for loss in losses]
+
+
+class Placement(Service):
+    """Gives members to the databases of a restored cluster."""
+
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+        self._placed = 0
+
+    async def run(self) -> None:
+        """Every node runs this, and it returns when no database is left. All progress is in the
+        directory, so a restart only continues the work."""
+        node, state = self._node, self._node.state
+        while not state.store or state.syncing or _unplaced(state):
+            await trio.sleep(_POLL_S)
+            if state.syncing or len(node.live()) < state.config.replication_factor:
+                continue
+            queue = [
+                record
+                for record in _unplaced(state)
+                if orders.recoverer(state, record) == node.peer
+            ]
+            # Clients wait until the migration sets can be read, so those are taken first.
+            queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
+            async with trio.open_nursery() as nursery:
+                for _ in range(_RECOVERIES):
+                    nursery.start_soon(self._place, queue)
+        if self._placed:
+            log.info("cluster restored", databases=self._placed)
+
+    async def _place(self, queue: list[Record]) -> None:
+        while queue:
+            record = queue.pop()
+            try:
+                await reconfiguration.recover(
+                    self._node, record.incarnation, record.generation.start
+                )
+                self._placed += 1
+            except Rejected as rejected:
+                name = record.creation.internal
+                log.warning("database not restored yet", database=name, because=str(rejected))
+                await trio.sleep(_RETRY_S)
+
+
+def _unplaced(state: NodeState) -> list[Record]:
+    groups = [group for group in state.catalog.groups() if not group.example.members]
+    return [record for group in groups for record in group.records.values()]
+
+
+class Successors(Service):
+    """Warns a cluster that has come back after it was restored elsewhere. Clients trust both, and
+    each of the two keeps the writes that reach it. ``objects``: this cluster's prefix."""
+
+    def __init__(self, objects: Objects) -> None:
+        self._objects = objects
+        self._found: list[str] = []
+
+    async def run(self) -> None:
+        """Check the bucket periodically for clusters that were restored from this one, until
+        cancelled."""
+        while True:
+            # Errors are ignored here, because the uploads already report a failing bucket.
+            with suppress(BucketError):
+                self._found = await thread(backup.successors, self._objects)
+            await trio.sleep(_SUCCESSORS_S)
+
+    def problems(self) -> list[Finding]:
+        return [
+            Finding(
+                "critical",
+                SUPERSEDED,
+                f"This cluster was restored as {cluster}, which does not get the writes made here",
+                "Stop the nodes of one of the two. If that restore was a rehearsal, delete "
+                f"{self._objects.url}/{cluster}.",
+            )
+            for cluster in self._found
+        ]

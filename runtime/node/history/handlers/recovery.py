@@ -1,0 +1,174 @@
+"""Finds the databases that have lost half of their replicas or more, and has them recovered.
+
+The engine decides whether a database needs it, and from which copy it continues (P68). This module
+only collects what the engine cannot see: which members lack their data, and what the bucket has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+import trio
+
+from protocol.cluster import directory
+from protocol.cluster.known_nodes import quorum_lost
+from protocol.report import advice
+from protocol.wire.records import Record
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import PAGE, Rejected
+from runtime.common.operations.history import Recovered
+from runtime.node.history.bucket.catalog import Catalog
+from runtime.node.history.bucket.service import Bucket
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers import reconfiguration
+from runtime.node.history.handlers.origins import internal_of
+from runtime.node.network.peer_query import PeerQuery
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service, handles
+from torpor.node_names import with_names
+
+_AT_ONCE: Final = 8
+_CATALOG_S: Final = 60.0
+"""Seconds for which the bucket's catalog is reused. The command lists the databases and then sends
+a request for each, and those requests share one catalog."""
+_DROPPED: Final = "it was dropped while this node was down"
+
+
+class Recovery(Service):
+    """Runs ``torpor recover`` on the node that has the request."""
+
+    def __init__(self, node: LocalNode, bucket: Bucket | None) -> None:
+        self._node, self._state, self._bucket = node, node.state, bucket
+        self._lacking = PeerQuery(node.network, node.peer, "lacking", list[str], self._own)
+
+    @handles(operations.RECOVER)
+    async def recover(self, given: operations.Recover) -> list[Recovered]:
+        """Recover one database, or all that need it. Raises :class:`Rejected`, except that with
+        ``all`` the failure of a single database is reported in its result."""
+        if given.all == bool(given.name):
+            raise Rejected("give either a name, or all", "bad-request")
+        catalog = await self._catalog(given)
+        records, missed = self._chosen(given), self._missed(given, catalog)
+        if not (given.all or records or missed):
+            raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
+        lost = await self._lost(records) if given.all or given.dry_run or missed else []
+        lost += [(record, "only the bucket has it") for record in missed]
+        if given.dry_run:
+            return [
+                _result(record, False, _DROPPED if record.incarnation in catalog.dropped else why)
+                for record, why in lost
+            ]
+        if not given.all:
+            return [await self._one(lost[0][0] if lost else records[0], given, catalog)]
+        results: list[Recovered] = []
+        waiting = iter(lost)
+
+        async def work() -> None:
+            for record, _ in waiting:
+                try:
+                    results.append(await self._one(record, given, catalog))
+                except Rejected as rejected:
+                    detail = with_names(str(rejected), self._node.names.shown())
+                    results.append(_result(record, False, detail))
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(_AT_ONCE):
+                nursery.start_soon(work)
+        return sorted(results, key=lambda result: (result.app, result.name))
+
+    def _chosen(self, given: operations.Recover) -> list[Record]:
+        state = self._state
+        if given.all:
+            return [
+                record
+                for record in state.records.values()
+                if given.app in ("", record.creation.app)
+                and record.phase in ("active", "hibernating")
+            ]
+        found = state.living(internal_of(given.app, given.name))
+        return sorted(found, key=lambda record: record.phase == "quarantined")[:1]
+
+    async def _catalog(self, given: operations.Recover) -> Catalog:
+        if self._bucket is None or given.without_bucket:
+            return Catalog()
+        with _needing_bucket():
+            return await self._bucket.catalog(0 if given.all or given.dry_run else _CATALOG_S)
+
+    def _missed(self, given: operations.Recover, catalog: Catalog) -> list[Record]:
+        """The databases in the bucket of which this node has never heard."""
+        return [
+            database.latest
+            for key, database in sorted(catalog.databases.items())
+            if key not in self._state.records
+            and not directory.dropped(self._state, key)
+            and database.record.phase != "quarantined"
+            and given.app in ("", database.app)
+            and given.name in ("", database.name)
+        ]
+
+    async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
+        """Return the databases that lack a quorum of members which have their data or may come
+        back, each with a sentence that says how many replicas are left."""
+        lost: list[tuple[Record, str]] = []
+        for at in range(0, len(records), PAGE):
+            page = records[at : at + PAGE]
+            subject = " ".join(record.incarnation for record in page)
+            answers = await self._lacking.send(self._node.live(), subject)
+            lacking = {peer: set(keys) for peer, keys in answers.items()}
+            for record in page:
+                without = tuple(peer for peer in lacking if record.incarnation in lacking[peer])
+                if quorum_lost(self._state, record, without):
+                    left = len({*record.peers}.difference(self._state.retired, without))
+                    lost.append((record, f"{left} of its {len(record.peers)} replicas are left"))
+        return sorted(lost, key=lambda item: item[0].creation.internal)
+
+    def _own(self, incarnations: str) -> list[str]:
+        """Return the incarnations of which this node has lost the data, or its promises (P62)."""
+        state, lacking = self._state, advice.lacking(self._state)
+        if state.syncing:
+            return []
+        return [
+            incarnation
+            for incarnation in incarnations.split()
+            if incarnation in lacking
+            or incarnation in state.forgotten
+            or incarnation not in state.replicas
+        ]
+
+    async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
+        key, name = record.incarnation, record.creation.label
+        # The bucket lists this database as dropped, so after a recovery it would have no backup.
+        if key in catalog.dropped:
+            raise Rejected(f"{_DROPPED}; finish that with torpor drop {name}", "conflict")
+        newest = None
+        if self._bucket is not None and not given.without_bucket:
+            with _needing_bucket():
+                newest = await self._bucket.newest(key)
+        missed = None if key in self._state.records else record
+        try:
+            _, detail = await reconfiguration.recover(self._node, key, newest, missed)
+        except Rejected as rejected:
+            if rejected.problem != "exists":
+                raise
+            raise Rejected(
+                f"only the bucket has it, and {rejected}. To get both, stop its clients and run: "
+                f"torpor drop {name}; torpor recover {name}; torpor undrop {name} --into OTHER",
+                "conflict",
+            ) from None
+        return _result(record, True, with_names(detail, self._node.names.shown()))
+
+
+@contextmanager
+def _needing_bucket() -> Generator[None]:
+    try:
+        yield
+    except HistoryError as error:
+        detail = f"the bucket may have newer writes: {error}; retry, or go on without it"
+        raise Rejected(detail, "unavailable") from None
+
+
+def _result(record: Record, recovered: bool, detail: str) -> Recovered:
+    app, name = record.creation.app, record.creation.name
+    return Recovered(detail=detail, app=app, name=name, recovered=recovered)

@@ -1,0 +1,152 @@
+"""Makes a large database serve before its import, fork, restore or undrop reports success.
+
+    a creation    the database is created → its members prebuild their files → it is woken
+    a restore     the members prebuild their files → the old generation ends → the new one is woken
+
+A small database is left hibernating (:data:`runtime.node.history.prebuilds.LARGE`).
+
+See ``specs/design/history.md#large-databases``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import Final
+
+import msgspec
+import trio
+
+from protocol.wire.records import Generation, Origin, Record
+from runtime.common.operations import history as operations
+from runtime.common.operations.declaration import OneDatabase, Rejected
+from runtime.node.history import prebuilds
+from runtime.node.history.prebuilds import Order, Prebuilds, Report
+from runtime.node.network.peer_query import PeerQuery
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Request, Service, handles
+
+_POLL_S: Final = 0.25
+_WAKES: Final = 3
+"""How often a wake is requested. A start that has timed out gets more time in the next try."""
+_WAKE_PAUSE_S: Final = 1.0
+
+
+class Serving(Service):
+    """Runs on the node that has the request, which need not be a member."""
+
+    def __init__(self, node: LocalNode, builds: Prebuilds) -> None:
+        self._node, self._orders = node, builds.orders
+        self._doing: dict[str, str] = {}
+        """The present step of each of this node's requests, by APP/NAME."""
+        self._progress = PeerQuery(
+            node.network, node.peer, "progress", str, lambda label: self._doing.get(label, "")
+        )
+
+    async def before_restore(
+        self,
+        request: Request,
+        incarnation: str,
+        origin: Origin,
+        sources: tuple[str, ...] = (),
+        size: int = 0,
+        key: str = "",
+    ) -> int:
+        """Have the members prebuild the origin of a restore, while the database still serves. A
+        prebuild that fails is no error, because a restore must also work on a disk without room.
+
+        Args:
+            sources: Nodes that have the origin's history, besides the members.
+            size: The origin's bytes, if the caller knows them.
+            key: The restore's idempotency key. A repetition with it is not another restore.
+
+        Returns:
+            The largest estimate of those bytes, for :meth:`until_served`.
+
+        Raises:
+            Rejected: The client has left, or another restore has taken effect meanwhile. Nobody
+                would expect this restore then, which may have been ordered minutes ago.
+        """
+        records = self._node.state.records
+        if (record := records.get(incarnation)) is None:
+            return size
+        successor = Generation(record.generation.number + 1, origin)
+        size = await self._prebuild(record, successor, sources, size)
+        if size < prebuilds.LARGE:
+            return size
+        if request.is_abandoned:
+            raise Rejected("the client has left, so nothing was restored")
+        current = records.get(incarnation, record)
+        is_overtaken = current.generation.number != record.generation.number
+        if is_overtaken and current.receipt(key) is None:
+            raise Rejected(
+                "another restore or import of this database has taken effect meanwhile, so this "
+                "one has changed nothing. Repeat it if you still want it"
+            )
+        return size
+
+    async def until_served(self, incarnation: str, done: str, size: int = 0) -> None:
+        """Return when a database that was just created or restored serves, or has been dropped.
+
+        Args:
+            done: A clause that says what has happened, for the error.
+            size: Its bytes, if the caller knows them.
+
+        Raises:
+            Rejected: ``may-have-committed`` if it does not wake. That is the type after which no
+                client repeats a request as if nothing had happened.
+        """
+        records = self._node.state.records
+        if (record := records.get(incarnation)) is None:
+            return
+        if await self._prebuild(record, record.generation, (), size) < prebuilds.LARGE:
+            return
+        cause = ""
+        with self.step(record.creation.label, "starting it"):
+            for attempt in range(_WAKES):
+                await trio.sleep(_WAKE_PAUSE_S if attempt else 0)
+                answer = await self._node.wake(record)
+                if answer.problem is None or incarnation not in records:
+                    return
+                cause = f"{answer.problem}: {answer.detail}"
+        raise Rejected(f"{done}, but it does not serve yet ({cause})", "may-have-committed")
+
+    async def _prebuild(
+        self, record: Record, generation: Generation, sources: tuple[str, ...], size: int
+    ) -> int:
+        """Wait until a majority of the members has ended its prebuilds, or all that take part.
+        Returns the largest estimate of the size, at once if that is small. A member of an earlier
+        release never responds, so it takes no part."""
+        reports: dict[str, Report] = {}
+        sources = (*sources, *record.peers)
+        with self.step(record.creation.label, "building its files"):
+            while record.incarnation in self._node.state.records:
+                live = self._node.live().intersection(record.peers)
+                order = Order(record.incarnation, generation, sources, size)
+                # A busy member may miss a poll, so its last report counts while it is live.
+                reports |= await self._orders.send(live, msgspec.json.encode(order).decode())
+                reports = {peer: report for peer, report in reports.items() if peer in live}
+                size = max([size, *(report.size for report in reports.values())])
+                written = [report.written for report in reports.values() if not report.ended]
+                ended = len(reports) - len(written)
+                if size < prebuilds.LARGE or not written or ended >= record.quorum:
+                    break
+                doing = f"building its files, {min(written) // 10**6} of about {size // 10**6} MB"
+                self._doing[record.creation.label] = doing
+                await trio.sleep(_POLL_S)
+        return size
+
+    @contextmanager
+    def step(self, label: str, doing: str) -> Generator[None]:
+        """Report what a request is ``doing`` while the block runs. ``label`` is APP/NAME."""
+        self._doing[label] = doing
+        try:
+            yield
+        finally:
+            self._doing.pop(label, None)
+
+    @handles(operations.PROGRESS)
+    async def progress(self, given: OneDatabase) -> operations.Doing:
+        """All nodes are queried, because a load balancer may have sent the request to any."""
+        steps = await self._progress.send(self._node.live(), f"{given.app}/{given.name}")
+        return operations.Doing(next(filter(None, steps.values()), ""))

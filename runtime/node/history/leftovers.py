@@ -1,0 +1,193 @@
+"""Deletes what an application no longer uses, after the retention or when it is too much.
+
+That is the histories of its dropped databases, and its replicas that were set aside. Both are kept
+for days (R8), so repeatedly filling and dropping databases could fill the disk. Together
+they get the same limit as the application's live databases; beyond that, the oldest is deleted
+early. So dropping all databases at once can be undone, and neither later writes nor other
+applications evict anything.
+
+While the disk is short, a replica that has moved to another node goes at once. Otherwise no move
+would make room, and an unhealthy node would give up every replica instead of a few."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Set
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import structlog
+import trio
+from attrs import define, field, frozen
+
+from protocol.ids import DatabaseName, InvalidName
+from protocol.report import views
+from runtime.common.machine import clock, threads, timeouts
+from runtime.common.machine.directories import Aside, Directories
+from runtime.common.machine.reserve import DiskReserve
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers.dropped import Dropped
+from runtime.node.history.service import Histories
+from runtime.node.rqlited import wal
+from runtime.node.rqlited.monitors.sizes import MIN_BYTES
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+
+FILES: Final = 4
+"""A leftover counts with the size of its database, or with the size of its files divided by this
+number if that is more. The files usually take twice the database's size."""
+_ASIDE_S: Final = 86400.0
+"""A replica that was set aside is kept at least so long, whatever the retention."""
+_POLL_S: Final = 2.0
+_AGAIN_S: Final = 60.0
+"""Seconds between two sweeps when nothing has changed. Within this time a new limit takes effect,
+and expired leftovers are deleted."""
+
+log = structlog.stdlib.get_logger("history")
+
+
+@frozen
+class Kept:
+    """A dropped database's history, or a replica that was set aside."""
+
+    app: str
+    incarnation: str
+    since: float
+    """Unix seconds."""
+    size: int
+    """Bytes of the database."""
+    files: int
+    """Bytes on the disk."""
+    aside: Aside | None = None
+
+
+def over_limit(
+    kept: Iterable[Kept], limit: Callable[[str], int], living: Set[str], needed: Set[str]
+) -> Iterator[Kept]:
+    """What does not fit. The newest of each application always does.
+
+    Args:
+        limit: The bytes that an application may keep; 0: no limit.
+        living: The incarnations that go first: old replicas of existing databases, expired forks.
+        needed: Incarnations that never go.
+    """
+    held = Counter[str]()
+    for leftover in sorted(
+        kept, key=lambda leftover: (leftover.incarnation in living, -leftover.since)
+    ):
+        first = leftover.app not in held
+        held[leftover.app] += max(MIN_BYTES, leftover.size, leftover.files // FILES)
+        if (
+            not first
+            and 0 < limit(leftover.app) < held[leftover.app]
+            and leftover.incarnation not in needed
+        ):
+            yield leftover
+
+
+@define
+class Leftovers(Service):
+    """The task that deletes leftovers. ``keep_s`` is the retention in
+    seconds, and ``limit`` is as for :func:`over_limit`."""
+
+    node: LocalNode
+    directories: Directories
+    histories: Histories
+    dropped: Dropped
+    keep_s: float
+    limit: Callable[[str], int]
+    reserve: DiskReserve
+    _aside: dict[Path, Kept] = field(factory=dict[Path, Kept], init=False)
+    _files: dict[str, int] = field(factory=dict[str, int], init=False)
+
+    async def run(self) -> None:
+        """Sweep whenever the leftovers change or the disk is short, and otherwise once a minute,
+        until cancelled."""
+        seen, due = (-1, -1), 0.0
+        while True:
+            await timeouts.sleep_until_poll(_POLL_S)
+            changes = self.directories.moves, self.dropped.changes
+            relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
+            if self.node.state.syncing or (
+                changes == seen and trio.current_time() < due and not relief
+            ):
+                continue
+            try:
+                await self._sweep(scan=changes[0] != seen[0])
+            except (OSError, HistoryError) as error:
+                # Leftovers that are not deleted only take disk space.
+                log.warning("leftovers not deleted", because=str(error))
+            seen, due = changes, trio.current_time() + _AGAIN_S
+
+    async def _sweep(self, *, scan: bool) -> None:
+        notes, records = dict(self.dropped.notes), self.node.state.records
+        if scan:
+            found = await threads.run(self.directories.aside)
+            self._aside = {
+                aside.place: self._aside.get(aside.place) or await threads.run(_measure, aside)
+                for aside in found
+            }
+        self._files = {
+            key: self._files.get(key) or await threads.run(self.histories.history(key).usage)
+            for key, note in notes.items()
+            if note.archived
+        }
+        kept = [*self._aside.values()] + [
+            Kept(note.app, key, note.time, note.size, self._files.get(key, 0))
+            for key, note in notes.items()
+            if key not in records
+        ]
+        needless, now = list[Kept](), clock.earliest()
+        needed = views.scarce(self.node.state, self.node.clock())
+        short = self.reserve.spare() < self.reserve.wanted
+        for leftover in kept:
+            keep_s = self.keep_s if leftover.aside is None else max(self.keep_s, _ASIDE_S)
+            moved = short and views.replicated_elsewhere(
+                self.node.state, self.node.clock(), leftover.incarnation
+            )
+            if leftover.incarnation not in needed and (
+                moved or leftover.since + keep_s <= now or await self._superseded(leftover)
+            ):
+                needless.append(leftover)
+        first = records.keys() | {key for key, note in notes.items() if note.expires}
+        for leftover in (*needless, *over_limit({*kept} - {*needless}, self.limit, first, needed)):
+            try:
+                await self._delete(leftover)
+            except OSError as error:
+                log.warning(
+                    "leftover not deleted", incarnation=leftover.incarnation, because=str(error)
+                )
+
+    async def _superseded(self, kept: Kept) -> bool:
+        """Return whether a replica that was set aside is superseded, and can be deleted early.
+        Without this check, each restore would leave a whole copy of the database behind."""
+        record, archiver = self.node.state.records.get(kept.incarnation), self.histories.archiver
+        if record is None or kept.aside is None:
+            return False
+        return await archiver.thread(
+            archiver.superseded, kept.aside.files, record.generation.number
+        )
+
+    async def _delete(self, kept: Kept) -> None:
+        if kept.aside is not None:
+            with suppress(FileNotFoundError):
+                await threads.run(shutil.rmtree, kept.aside.place)
+            del self._aside[kept.aside.place]
+            with suppress(OSError):  # Remove the parent directory too, if this was its last entry.
+                kept.aside.place.parent.rmdir()
+        elif (note := self.dropped.notes.get(kept.incarnation)) is not None:
+            await self.dropped.delete(note.internal, note.incarnation)
+            log.info("dropped database deleted", database=note.internal)
+
+
+def _measure(aside: Aside) -> Kept:
+    app, size, files = "", 0, 0
+    with suppress(InvalidName):
+        app = DatabaseName.of_internal(aside.files.name).app
+    # The size cannot be read if the replica never had rows, or if its process was killed.
+    with suppress(OSError):
+        files = sum(file.stat().st_size for file in aside.place.rglob("*") if file.is_file())
+        size = wal.size(aside.files)
+    return Kept(app, aside.files.incarnation, aside.since, size, files, aside)

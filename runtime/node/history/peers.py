@@ -1,0 +1,158 @@
+"""Reads the histories of other nodes: their listings, and their segments piece by piece.
+
+Every node of the cluster may read every history, as it may become a member of every database.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Final, Protocol, TypeVar
+
+import msgspec
+import trio
+from attrs import frozen
+
+from runtime.common.machine import threads
+from runtime.node.history import segment as segments
+from runtime.node.history.archiver import Archiver, Progress
+from runtime.node.history.errors import HistoryError, Unavailable
+from runtime.node.history.segment import Segment
+from runtime.node.history.unarchived import Unarchived
+from runtime.node.network import bounds
+from runtime.node.network.rpc import Handler, PeerRejected, PeerUnreachable
+
+T = TypeVar("T")
+
+_PROGRESS, _LIST, _READ = "history progress", "history list", "history read"
+_NAMES: Final = 3000
+"""Names in one response. Each has at most 255 bytes."""
+_PIECE: Final = bounds.REQUEST_BYTES
+_RESPONSE_S: Final = 5.0
+_PIECE_S: Final = 30.0
+_TRANSFERS: Final = 4
+"""The most pieces that are in flight to this node. The limit leaves half of a peer's requests for
+other uses."""
+
+
+class Source(Protocol):
+    """A place that has histories: another node, or the bucket. Raises :class:`HistoryError`."""
+
+    async def segments(self, history: str) -> list[Segment]: ...
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        """Write the segment's bytes to the new file ``path``. The caller verifies them."""
+
+
+class Network(Protocol):
+    """See :class:`runtime.node.network.network.Network`."""
+
+    def serve(self, kind: str, handler: Handler) -> None: ...
+
+    async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes: ...
+
+
+class _Request(msgspec.Struct, array_like=True):
+    history: str
+    name: str = ""
+    """The segment to read, or the name after which a listing continues."""
+    offset: int = 0
+    archive: bool = False
+
+
+class Peers:
+    """The client and the server of the protocol by which nodes read each other's histories."""
+
+    def __init__(self, network: Network, archiver: Archiver, unarchived: Unarchived) -> None:
+        self._network, self._archiver, self._unarchived = network, archiver, unarchived
+        self.transfers: Final = trio.CapacityLimiter(_TRANSFERS)
+        for kind, respond in (
+            (_PROGRESS, self._progress),
+            (_LIST, self._list),
+            (_READ, self._read),
+        ):
+            network.serve(kind, _handler(respond))
+
+    async def request(self, peer: str, kind: str, request: _Request, within: float) -> bytes:
+        try:
+            return await self._network.request(peer, kind, msgspec.msgpack.encode(request), within)
+        except (PeerUnreachable, PeerRejected) as error:
+            raise Unavailable(str(error)) from None
+
+    async def progress(self, peer: str, history: str, *, archive: bool) -> Progress | None:
+        """See :meth:`Archiver.progress`."""
+        request = _Request(history, archive=archive)
+        response = await self.request(peer, _PROGRESS, request, _RESPONSE_S)
+        return _decode(response, tuple[Progress | None])[0]
+
+    async def _progress(self, request: _Request) -> bytes:
+        progress = await self._archiver.progress(request.history, archive=request.archive)
+        return msgspec.msgpack.encode([progress])
+
+    async def _list(self, request: _Request) -> bytes:
+        history = self._archiver.history(request.history)
+        listed = await self._unarchived.segments(history.id)
+        listed += await self._archiver.thread(history.segments)
+        names = sorted({segment.name for segment in listed})
+        return msgspec.msgpack.encode([name for name in names if name > request.name][:_NAMES])
+
+    async def _read(self, request: _Request) -> bytes:
+        segment = Segment.parse(request.name)
+        path = self._archiver.history(request.history).file(segment)
+
+        def read() -> bytes:
+            with path.open("rb", 0) as file:
+                return os.pread(file.fileno(), _PIECE, request.offset)
+
+        try:
+            return await self._archiver.thread(read)
+        except FileNotFoundError:
+            contents = await self._unarchived.contents(request.history, segment)
+            return contents[request.offset : request.offset + _PIECE]
+
+
+@frozen
+class OtherNode:
+    """Another node as a :class:`Source`."""
+
+    peers: Peers
+    peer: str
+
+    async def segments(self, history: str) -> list[Segment]:
+        names: list[str] = []
+        while True:
+            request = _Request(history, names[-1] if names else "")
+            more = _decode(
+                await self.peers.request(self.peer, _LIST, request, _RESPONSE_S), list[str]
+            )
+            names += more
+            if len(more) < _NAMES:
+                return segments.parse_all(names)
+
+    async def download(self, history: str, segment: Segment, path: Path) -> None:
+        with path.open("xb") as file:
+            while True:
+                request = _Request(history, segment.name, file.tell())
+                async with self.peers.transfers:
+                    piece = await self.peers.request(self.peer, _READ, request, _PIECE_S)
+                await threads.run(file.write, piece)
+                if len(piece) < _PIECE:
+                    return
+
+
+def _handler(respond: Callable[[_Request], Awaitable[bytes]]) -> Handler:
+    async def handle(_sender: str, payload: bytes) -> bytes:
+        try:
+            return await respond(msgspec.msgpack.decode(payload, type=_Request))
+        except (HistoryError, OSError, ValueError, msgspec.MsgspecError) as error:
+            raise PeerRejected(str(error)) from None
+
+    return handle
+
+
+def _decode(response: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.msgpack.decode(response, type=kind)
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"a node's response cannot be read: {error}") from None

@@ -1,0 +1,135 @@
+"""Applies archived writes to a SQLite file, as rqlited did.
+
+The log holds edits of pages (:mod:`runtime.common.sql.batch`), so the result does not depend on
+the time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is
+done by a process that can reach only the file's directory: ``python -m runtime.node.history.replay
+FILE``. That receives one command in each message, until one is empty.
+"""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
+from contextvars import ContextVar
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from runtime.common.confinement import limits
+from runtime.common.confinement.framing import framed, receive
+from runtime.common.confinement.spawning import spawn
+from runtime.node.history import commands
+from runtime.node.history.errors import ReplayFailed
+
+_MEMORY: Final = 2 << 30
+"""The limit on the replaying process's address space, in bytes. Several copies of one batch have to
+fit."""
+_ERROR_BYTES: Final = 64 << 10
+"""The node reads no more of what the process reports, because a write may have taken it over."""
+_OF_THE_BATCH: Final = (
+    apsw.SQLError,
+    apsw.ConstraintError,
+    apsw.MismatchError,
+    apsw.TooBigError,
+)
+"""The errors that the batch itself causes, so that rqlited had them too. Any other error is a fault
+of this machine, and ends the replay."""
+
+
+def replay(file: Path, writes: Iterable[bytes]) -> None:
+    """Apply these commands to ``file``, which is alone in its directory. No process is started if
+    there are none. Raises :class:`ReplayFailed`, OSError, and whatever ``writes`` raises. After an
+    error the file is useless."""
+    writes = iter(writes)
+    if (first := next(writes, None)) is not None:
+        SANDBOX.get()(file, chain((first,), writes))
+
+
+def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
+    temporary = str(file.parent)
+    process, channel = spawn(__name__, str(file), stderr=subprocess.PIPE, SQLITE_TMPDIR=temporary)
+    with process, channel:
+        assert process.stderr is not None
+        try:
+            with suppress(ConnectionError), channel.makefile("wb") as buffered:
+                for command in chain(writes, (b"",)):
+                    buffered.writelines(framed(command))
+            # The process must not wait for more, if it was `writes` that raised that error.
+            channel.shutdown(socket.SHUT_WR)
+            errors = process.stderr.read(_ERROR_BYTES).decode(errors="replace").strip()
+        except BaseException:
+            process.kill()
+            raise
+    if process.returncode:
+        because = errors.rpartition("\n")[2][:300] or f"its process ended with {process.returncode}"
+        raise ReplayFailed(f"the writes of history could not be applied: {because}")
+
+
+SANDBOX: Final = ContextVar("replay sandbox", default=_in_subprocess)
+"""Runs :func:`apply` for :func:`replay`, by default in a confined process."""
+
+
+def replay_log(file: Path, writes: Iterable[bytes]) -> None:
+    """:func:`replay` as a :data:`runtime.node.rqlited.verification.Replay`, which raises
+    OSError."""
+    try:
+        replay(file, writes)
+    except ReplayFailed as error:
+        raise OSError(str(error)) from None
+
+
+def _connect(file: Path) -> Any:
+    db: Any = apsw.Connection(str(file))
+    for pragma in ("synchronous = OFF", "locking_mode = EXCLUSIVE", "journal_mode = WAL"):
+        db.execute(f"PRAGMA {pragma}").fetchall()
+    return db
+
+
+def _apply(db: Any, request: commands.Request) -> None:
+    if request.transaction:
+        db.execute("BEGIN")
+    for sql, args in map(commands.statement, request.statements):
+        try:
+            for _ in db.execute(sql, args):
+                pass
+        except _OF_THE_BATCH:
+            if request.transaction:
+                if db.in_transaction:
+                    db.execute("ROLLBACK")
+                return
+    if request.transaction:
+        db.execute("COMMIT")
+
+
+def _received(channel: socket.socket) -> Iterator[bytes]:
+    while command := receive(channel):
+        yield command
+    if command is None:
+        raise EOFError("the node has ended")
+
+
+def _main(file: Path) -> None:
+    channel = limits.enter(limits.Allowance(_MEMORY, directory=file.parent))
+    apply(file, _received(channel))
+
+
+def apply(file: Path, writes: Iterable[bytes]) -> None:
+    """Apply these commands in this process, which has to be confined unless it can trust them.
+    Raises ``apsw.Error``, and ValueError if a command is malformed."""
+    with closing(_connect(file)) as db:
+        for request in map(commands.request, writes):
+            _apply(db, request)
+        # Closing would do this too, but would not report a full disk.
+        db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+
+
+if __name__ == "__main__":
+    try:
+        _main(Path(sys.argv[1]))
+    except (apsw.Error, ValueError, EOFError, MemoryError, OSError) as failure:
+        sys.exit(f"{type(failure).__name__}: {failure}")

@@ -1,0 +1,460 @@
+"""The files of a history. Each is immutable, and its name has all that planning needs.
+
+| kind | what it has |
+| -- | -- |
+| ``writes`` | the committed writes of ``(after, through]`` |
+| ``idle`` | nothing: that range has no write |
+| ``tail`` | the writes of a stopped log's end, which may not be committed |
+| ``checkpoint`` | the pages at ``through`` that differ from those of its parent, or all |
+| ``link`` | nothing: a generation begins at ``through`` with the contents of ``origin`` |
+| ``pin`` | nothing: the same for a generation that is fetched but not published |
+
+A file with contents is :data:`MAGIC` and a sequence of blocks of about 1 MiB, so memory stays
+small. Each block is one zstd frame with a checksum. The last block has the file's name and a
+checksum of all block headers, so a file that is cut short or renamed is damaged too.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import re
+import struct
+import zlib
+from bisect import bisect_right
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import lru_cache
+from pathlib import Path
+from typing import BinaryIO, Final, Literal, NamedTuple, cast
+
+import zstandard
+from attrs import evolve, frozen
+
+from protocol.wire.records import EMPTY, LogEnd, Origin, Position
+from runtime.common.machine import randomness
+from runtime.common.machine.directories import sync_directory, sync_file
+from runtime.common.pages.compression import decompress
+from runtime.common.sql import batch
+from runtime.node.history.errors import Damaged
+
+Kind = Literal["writes", "idle", "tail", "checkpoint", "link", "pin"]
+
+MAGIC: Final = b"TORPOR-HISTORY-1\n"
+HISTORY_ID: Final = re.compile(r"[a-z0-9_-]{1,64}")
+DRAFT: Final = ".draft"
+"""The suffix of a file that is still being written."""
+HASH: Final = 16
+"""Bytes of a page's hash."""
+_BLOCK: Final = 1 << 20
+_LARGEST: Final = 2 * batch.LARGEST
+"""The most bytes that a block may have. Its last write may be the largest batch."""
+_HEADER: Final = struct.Struct(">cII")
+"""The header of a block: its type, its length, and the CRC-32 of its compressed bytes."""
+_WRITE: Final = struct.Struct(">QQI")
+_SHAPE: Final = struct.Struct(">II")
+"""The first block of a checkpoint: the page size in bytes, and the number of pages in the file."""
+_WRITES, _SIZE, _HASHES, _PAGES, _END = b"w", b"s", b"h", b"p", b"e"
+_ALL: Final = range(1 << 62)
+_CHECKPOINT_ID: Final = re.compile(r"[0-9a-f]{32}")
+
+
+@frozen(cache_hash=True)
+class Segment:
+    """A parsed file name."""
+
+    history: str
+    generation: int
+    after: int
+    through: int
+    kind: Kind
+    time: int = 0
+    """The time of the segment's latest write, in Unix nanoseconds. For a link or pin, it is the
+    time at which that was made."""
+    term: int = 0
+    """For a tail, the last term of its log."""
+    id: str = ""
+    """For a checkpoint, the digest of the whole SQLite file."""
+    parent: str = ""
+    """For a checkpoint, the ``id`` of the checkpoint from which it differs. It is empty for a base,
+    which has all pages."""
+    origin: Origin = EMPTY
+    end: LogEnd | None = None
+    """For a link or pin, where the previous generation ended."""
+
+    @property
+    def position(self) -> Position:
+        return Position(self.generation, self.through)
+
+    @property
+    def empty(self) -> bool:
+        """Whether the name is all there is to it. The file has 0 bytes."""
+        return self.kind in ("idle", "link", "pin")
+
+    @property
+    def name(self) -> str:
+        more: tuple[object, ...] = ()
+        if self.kind == "tail":
+            more = (self.term,)
+        elif self.kind == "checkpoint":
+            more = (self.id, self.parent)
+        elif self.kind in ("link", "pin"):
+            origin = self.origin
+            more = (origin.history, *origin.position, origin.term, *(self.end or ()))
+        fields = (self.history, self.generation, self.after, self.through, self.time)
+        return ".".join(map(str, (*fields, *more, self.kind)))
+
+    @staticmethod
+    def parse(name: str) -> Segment:
+        """Parse a file name. Raises ValueError unless ``name`` is exactly the name of a segment, so
+        a name from a peer or a bucket cannot lead out of the directory."""
+        return _parse(name)
+
+
+@lru_cache(4096)
+def _parse(name: str) -> Segment:
+    history, generation, after, through, time, *more, kind = name.split(".")
+    numbers = int(generation), int(after), int(through)
+    found = Segment(history, *numbers, cast("Kind", kind), int(time))
+    match kind, more:
+        case "writes" | "idle", []:
+            valid = True
+        case "tail", [term]:
+            found, valid = evolve(found, term=int(term)), True
+        case "checkpoint", [own, parent]:
+            found = evolve(found, id=own, parent=parent)
+            valid = all(map(_CHECKPOINT_ID.fullmatch, (own, parent or own)))
+        case "link" | "pin", [source, number, index, term, *end] if len(end) in (0, 3):
+            origin = Origin(source, Position(int(number), int(index)), int(term))
+            found = evolve(found, origin=origin, end=LogEnd(*map(int, end)) if end else None)
+            valid = not source or bool(HISTORY_ID.fullmatch(source))
+        case _:
+            valid = False
+    ordered = 0 <= found.after <= found.through
+    if not (valid and ordered and HISTORY_ID.fullmatch(history) and found.name == name):
+        raise ValueError(f"{name[:80]!r} is not the name of a segment")
+    return found
+
+
+def parse_all(names: Iterable[str]) -> list[Segment]:
+    """The segments among these names. Other names are ignored."""
+    found: list[Segment] = []
+    for name in names:
+        try:
+            found.append(_parse(name))
+        except ValueError:
+            continue
+    return found
+
+
+class Write(NamedTuple):
+    """An entry of the Raft log that may change the database."""
+
+    index: int  # pyright: ignore[reportIncompatibleMethodOverride]
+    time: int
+    """Unix nanoseconds, by the cluster's time."""
+    command: bytes
+    """As rqlited wrote it; see :mod:`runtime.node.history.commands`."""
+
+
+# Blocks.
+
+
+class _Writer:
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._compressor = zstandard.ZstdCompressor(1, write_checksum=True)
+        self._headers = 0
+        file.write(MAGIC)
+
+    def block(self, kind: bytes, data: bytes | bytearray) -> None:
+        packed = self._compressor.compress(data)
+        header = _HEADER.pack(kind, len(packed), zlib.crc32(packed))
+        self._headers = zlib.crc32(header, self._headers)
+        self._file.write(header)
+        self._file.write(packed)
+
+    def finish(self, segment: Segment) -> None:
+        self.block(_END, self._headers.to_bytes(4) + segment.name.encode())
+
+
+def _blocks(
+    path: Path, wanted: Container[bytes], segment: Segment | None, numbers: range = _ALL
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the blocks that have one of the wanted types and one of these numbers, counted from 0.
+    Others are skipped, unchecked."""
+    name = path.name if segment is None else segment.name
+    headers = number = 0
+    with path.open("rb") as file:
+        if file.read(len(MAGIC)) != MAGIC:
+            raise Damaged(name, "it does not begin like one")
+        while len(header := file.read(_HEADER.size)) == _HEADER.size:
+            kind, size, checksum = _HEADER.unpack(header)
+            if size > _LARGEST:
+                break
+            if kind != _END and not (kind in wanted and number in numbers):
+                file.seek(size, os.SEEK_CUR)
+            else:
+                if len(packed := file.read(size)) != size or zlib.crc32(packed) != checksum:
+                    raise Damaged(name, "a block fails its checksum")
+                try:
+                    data = decompress(packed, "zstd", _LARGEST)
+                except ValueError as error:
+                    raise Damaged(name, str(error)) from None
+                if kind == _END:
+                    if data[:4] != headers.to_bytes(4) or file.read(1):
+                        raise Damaged(name, "its blocks are not those that were written")
+                    if segment is not None and data[4:] != name.encode():
+                        raise Damaged(name, "it has the contents of another segment")
+                    return
+                yield kind, data
+            headers = zlib.crc32(header, headers)
+            number += 1
+    raise Damaged(name, "it is cut short")
+
+
+def verify(path: Path, segment: Segment) -> None:
+    """Read the whole file. Raises :class:`Damaged` unless it is this segment, and OSError."""
+    if not segment.empty:
+        for _ in _blocks(path, (_WRITES, _SIZE, _HASHES, _PAGES), segment):
+            pass
+
+
+@contextmanager
+def draft(directory: Path) -> Generator[Path]:
+    """A name for a new file in this directory. It is deleted at the end, unless :func:`publish` has
+    renamed it."""
+    path = directory / f"{randomness.name()}{DRAFT}"
+    try:
+        yield path
+    finally:
+        path.unlink(missing_ok=True)
+
+
+def publish(path: Path, segment: Segment) -> None:
+    """Durably give a complete draft its name."""
+    sync_file(path)
+    path.rename(path.with_name(segment.name))
+    sync_directory(path.parent)
+
+
+# Writes.
+
+
+def _pack(file: BinaryIO, shape: Segment, writes: Iterable[Write]) -> Segment:
+    writer, block = _Writer(file), bytearray()
+    latest, last = 0, shape.after
+    for index, time, command in writes:
+        if not last < index <= shape.through:
+            raise ValueError(f"write {index} is out of order, or not in its segment's range")
+        latest, last = max(latest, time), index
+        block += _WRITE.pack(index, time, len(command))
+        block += command
+        if len(block) >= _BLOCK:
+            writer.block(_WRITES, block)
+            block = bytearray()
+    if block:
+        writer.block(_WRITES, block)
+    if last == shape.after and not shape.term:
+        return evolve(shape, kind="idle")
+    writer.finish(segment := evolve(shape, time=latest))
+    return segment
+
+
+def pack_entries(
+    history: str, generation: int, after: int, through: int, writes: Iterable[Write], term: int = 0
+) -> tuple[Segment, bytes]:
+    """As :func:`write_entries`, but returns the file's contents."""
+    shape = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
+    segment = _pack(file := io.BytesIO(), shape, writes)
+    return segment, b"" if segment.empty else file.getvalue()
+
+
+def write_entries(
+    directory: Path,
+    history: str,
+    generation: int,
+    after: int,
+    through: int,
+    writes: Iterable[Write],
+    term: int = 0,
+) -> Segment:
+    """Durably store all writes of ``(after, through]``, in ascending order. With a ``term`` it is a
+    tail. Otherwise a range without writes is idle, and is not forced to the disk. Raises OSError,
+    and ValueError for a write outside the range."""
+    shape = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
+    with draft(directory) as path:
+        with path.open("xb") as file:
+            segment = _pack(file, shape, writes)
+        if segment.empty:
+            directory.joinpath(segment.name).touch()
+        else:
+            publish(path, segment)
+    return segment
+
+
+def read_entries(
+    path: Path, segment: Segment | None = None, indexes: range = _ALL
+) -> Iterator[Write]:
+    """Yield the writes of a file that have these indexes, in ascending order. Raises
+    :class:`Damaged` and OSError. That the file is complete, and is ``segment``, is known only at
+    the end."""
+    if segment.empty if segment is not None else path.name.endswith(".idle"):
+        return
+    first, stop = _ALL.start, _ALL.stop
+    # A merged segment may be large, so only the blocks with these indexes are decompressed.
+    if segment is not None and indexes.start > segment.after + 1:
+        first = _block_with(path, segment, indexes.start)
+    if segment is not None and indexes.stop <= segment.through:
+        stop = _block_with(path, segment, indexes.stop - 1) + 1
+    for _, block in _blocks(path, (_WRITES,), segment, range(first, stop)):
+        at = 0
+        while at < len(block):
+            if at + _WRITE.size > len(block):
+                raise Damaged(path.name, "a write is cut short")
+            index, time, size = _WRITE.unpack_from(block, at)
+            at += _WRITE.size + size
+            if index in indexes:
+                yield Write(index, time, block[at - size : at])
+
+
+def _block_with(path: Path, segment: Segment, index: int) -> int:
+    """Return the number of the block in which a write with this index would be. A file does not say
+    how many blocks it has, so this is an exponential search."""
+
+    def first_index(number: int) -> int:
+        for _, block in _blocks(path, (_WRITES,), segment, range(number, number + 1)):
+            return int.from_bytes(block[:8])
+        return index + 1
+
+    bound = 1
+    while first_index(bound) <= index:
+        bound *= 2
+    return bisect_right(range(bound), index, lo=bound // 2 + 1, key=first_index) - 1
+
+
+# Checkpoints.
+
+
+class Pages(NamedTuple):
+    """The hashes of all pages of a SQLite file, :data:`HASH` bytes each."""
+
+    size: int
+    """Bytes of one page."""
+    hashes: bytes
+
+    @property
+    def id(self) -> str:
+        return hashlib.sha256(self.hashes).hexdigest()[:32]
+
+    def hash(self, number: int) -> bytes:
+        return self.hashes[number * HASH : (number + 1) * HASH]
+
+    def changed(self, parent: Pages | None) -> Sequence[int]:
+        """The pages that differ from those of ``parent``, counted from 0."""
+        numbers = range(len(self.hashes) // HASH)
+        if parent is None:
+            return numbers
+        return [n for n in numbers if self.hash(n) != parent.hash(n)]
+
+
+def _hashes(run: bytes, size: int) -> bytes:
+    view = memoryview(run)
+    return b"".join(
+        hashlib.sha256(view[at : at + size]).digest()[:HASH] for at in range(0, len(run), size)
+    )
+
+
+def hash_pages(file: BinaryIO) -> Pages:
+    """Hash every page of a SQLite file. Raises ValueError unless the file is a complete SQLite file
+    or empty, and OSError."""
+    head, length = os.pread(file.fileno(), 18, 0), os.fstat(file.fileno()).st_size
+    if not length:
+        return Pages(4096, b"")
+    size = int.from_bytes(head[16:])
+    size = 65536 if size == 1 else size
+    if not head.startswith(b"SQLite format 3\0") or size < 512 or length % size:
+        raise ValueError("it is not a complete SQLite file")
+    runs = (os.pread(file.fileno(), _BLOCK, at) for at in range(0, length, _BLOCK))
+    return Pages(size, b"".join(_hashes(run, size) for run in runs))
+
+
+def write_pages(
+    path: Path, segment: Segment, source: BinaryIO, pages: Pages, numbers: Sequence[int]
+) -> None:
+    """Write these pages of ``source`` as a checkpoint, into the draft ``path``."""
+    with path.open("xb") as file:
+        writer, size = _Writer(file), pages.size
+        writer.block(_SIZE, _SHAPE.pack(size, len(pages.hashes) // HASH))
+        for at in range(0, len(numbers), _BLOCK // size):
+            some = numbers[at : at + _BLOCK // size]
+            listed = struct.pack(f">{len(some)}I", *some)
+            writer.block(_HASHES, listed + b"".join(map(pages.hash, some)))
+            runs = (os.pread(source.fileno(), n * size, first * size) for first, n in _runs(some))
+            writer.block(_PAGES, b"".join(runs))
+        writer.finish(segment)
+
+
+def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """The first number and the length of each run of consecutive numbers."""
+    begin = 0
+    for at in range(1, len(numbers) + 1):
+        if at == len(numbers) or numbers[at] != numbers[at - 1] + 1:
+            yield numbers[begin], at - begin
+            begin = at
+
+
+def _shape(segment: Segment, block: bytes) -> tuple[int, int]:
+    """Bytes of a page, and the number of pages. Raises :class:`Damaged`."""
+    size, count = _SHAPE.unpack(block) if len(block) == _SHAPE.size else (0, 0)
+    if not 512 <= size <= 65536:
+        raise Damaged(segment.name, "it has no valid page size")
+    return size, count
+
+
+def file_size(path: Path, segment: Segment) -> int:
+    """Bytes of the SQLite file of a checkpoint. Raises :class:`Damaged` and OSError."""
+    for _, block in _blocks(path, (_SIZE,), segment):
+        size, count = _shape(segment, block)
+        return size * count
+    raise Damaged(segment.name, "it has no pages")
+
+
+def read_pages(
+    chain: Iterable[tuple[Path, Segment]],
+    into: BinaryIO | None = None,
+    poll: Callable[[], None] = lambda: None,
+) -> Pages:
+    """The hashes of the last checkpoint of a chain, which begins with its base. With ``into``, an
+    empty file, also its pages. ``poll`` is called for each block, and may raise to cancel. Raises
+    :class:`Damaged` and OSError."""
+    wanted = (_SIZE, _HASHES) if into is None else (_SIZE, _HASHES, _PAGES)
+    hashes, size = bytearray(), 0
+    for path, segment in chain:
+        numbers: Sequence[int] = ()
+        listed = b""
+        for kind, block in _blocks(path, wanted, segment):
+            poll()
+            if kind == _SIZE:
+                size, count = _shape(segment, block)
+                # The list only shrinks here. Pages that were added are listed with their hashes, so
+                # the count alone is not trusted to make it grow.
+                del hashes[count * HASH :]
+                if into is not None:
+                    into.truncate(count * size)
+            elif kind == _HASHES:
+                numbers = struct.unpack_from(f">{len(block) // (4 + HASH)}I", block)
+                listed, at = block[4 * len(numbers) :], 0
+                for first, n in _runs(numbers):
+                    hashes[first * HASH : (first + n) * HASH] = listed[at : (at := at + n * HASH)]
+            elif into is not None:
+                if not size or _hashes(block, size) != listed:
+                    raise Damaged(segment.name, "a page does not have its hash")
+                view, at = memoryview(block), 0
+                for first, n in _runs(numbers):
+                    into.seek(first * size)
+                    into.write(view[at : (at := at + n * size)])
+        if Pages(size, bytes(hashes)).id != segment.id:
+            raise Damaged(segment.name, "its pages do not have its digest")
+    return Pages(size, bytes(hashes))

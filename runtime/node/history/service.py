@@ -1,0 +1,635 @@
+"""The node's interface to history. Reads work on any node: it lists the members and the bucket, and
+copies what it needs.
+
+Methods raise :class:`runtime.node.history.errors.HistoryError`, or OSError if this node's disk
+fails.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+import trio
+
+from protocol.ids import Peer
+from protocol.local import bootstrap
+from protocol.state.node import NodeState
+from protocol.wire.records import Generation, Origin, Position, Record, initial_record
+from runtime.common.machine import clock, randomness, threads
+from runtime.common.machine.directories import Directories
+from runtime.common.machine.reserve import DiskReserve
+from runtime.node.history import search
+from runtime.node.history.archiver import Archiver, Progress
+from runtime.node.history.directory import History
+from runtime.node.history.errors import (
+    Damaged,
+    Gap,
+    HistoryError,
+    NotCreated,
+    NotYet,
+    Unavailable,
+    Unsettled,
+)
+from runtime.node.history.peers import Network, OtherNode, Peers, Source
+from runtime.node.history.retention import STAGED, Retention
+from runtime.node.history.search import Entry, Page
+from runtime.node.history.segment import Segment, Write
+from runtime.node.history.timeline import Timeline, ended
+from runtime.node.history.transfer import Transfer, run_for_each
+from runtime.node.history.unarchived import Unarchived
+from runtime.node.rqlited.running import Run
+from runtime.node.services.service import Service
+from torpor.backoff import Backoff
+
+__all__ = ["Entry", "Histories", "Page", "Source"]
+
+INCOMPLETE: Final = "incomplete"
+"""An empty file in a history that may lack what other members have."""
+_SETTLE_S: Final = 5.0
+_SETTLE_POLL_S: Final = 0.02
+_SETTLE_AGAIN_S: Final = 0.05
+_FILL_S: Final = 2.0
+_FILL_AGAIN_S: Final = 300.0
+_CLOCKS_NS: Final = 5 * 10**9
+"""Nanoseconds by which a requested time may be ahead of this node's clock, and still mean the
+present."""
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Histories(Service):
+    """All histories of this node, and access to those of others. It belongs to one trio thread.
+
+    Args:
+        state: The engine's. It is only read.
+        run_of: The rqlited of an incarnation, if it starts or runs.
+        tasks: A nursery that outlives all callers.
+        live: The nodes that are live.
+        keep_s: The retention.
+        limit: Bytes that the histories of an application may hold; 0: no limit.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        network: Network,
+        reserve: DiskReserve,
+        *,
+        run_of: Callable[[str], Run | None],
+        tasks: trio.Nursery,
+        live: Callable[[], set[str]],
+        keep_s: float,
+        limit: Callable[[str], int],
+    ) -> None:
+        self._state, self._directories, self._reserve = state, directories, reserve
+        self._tasks = tasks
+        self._live, self._keep_s = live, keep_s
+        self.archiver: Final = Archiver(state, directories, reserve, run_of, tasks, keep_s)
+        self.retention: Final = Retention(state, directories, self.archiver, reserve, keep_s, limit)
+        self._unarchived = Unarchived(state, self.archiver, tasks)
+        self._peers = Peers(network, self.archiver, self._unarchived)
+        self._incomplete: dict[str, float] = {}
+        """History → when to fill its gaps, by trio's clock."""
+        self._givers: dict[str, Sequence[Peer]] = {}
+        """For each history, the nodes from which this one fetched it as a new member. They may no
+        longer be members."""
+        self.archiver.on_gap = self._mark_incomplete
+        self.sources: list[Source] = []
+        """Further sources of segments, such as the bucket. They are tried after the members."""
+        self.wake: Callable[[Record], Awaitable[object]] | None = None
+        """Wakes a database, and returns when that has succeeded or failed."""
+        shutil.rmtree(directories.history_scratch, ignore_errors=True)
+
+    async def run(self) -> None:
+        """Fill the gaps in histories until cancelled."""
+
+        def marked() -> list[str]:
+            return [
+                incarnation
+                for incarnation in self.retention.ids()
+                if (self.history(incarnation).path / INCOMPLETE).exists()
+            ]
+
+        await trio.sleep(_FILL_S)
+        with suppress(OSError):
+            self._incomplete |= dict.fromkeys(await self.archiver.thread(marked), 0.0)
+        while True:
+            await trio.sleep(_FILL_S)
+            now = trio.current_time()
+            for history in [
+                incarnation for incarnation, due in self._incomplete.items() if due <= now
+            ]:
+                if self._incomplete.pop(history, None) is None:
+                    continue
+                try:
+                    await self.fill(history)
+                except (HistoryError, OSError) as error:
+                    log.info("history not completed", incarnation=history, because=str(error))
+                    self._incomplete.setdefault(history, trio.current_time() + _FILL_AGAIN_S)
+
+    def history(self, history: str) -> History:
+        """This node's directory, which may not exist."""
+        return self.archiver.history(history)
+
+    def origin_size(self, record: Record) -> int | None:
+        """Estimate the bytes of a database whose generation has not run on this node yet. Returns
+        None if it has run, or if this node lacks its origin. It blocks, and may be called in any
+        thread."""
+        generation, incarnation = record.generation, record.incarnation
+        files = self._directories.replica(record.creation.internal, incarnation)
+        if generation.origin.history and self._directories.generation(files) != generation.number:
+            with suppress(HistoryError):
+                history = self.history(incarnation)
+                return history.read(lambda: history.size(history.first_contents(generation)))
+        return None
+
+    def members(self, history: str) -> tuple[Peer, ...]:
+        """Return the nodes that should have a history. Without a record, as after a drop, any live
+        node may have it."""
+        record = self._state.records.get(history)
+        return tuple(sorted(self._live())) if record is None else record.peers
+
+    # The engine's effects.
+
+    async def fetch(
+        self, incarnation: str, generation: Generation, sources: Sequence[Peer] = ()
+    ) -> None:
+        """See :class:`protocol.effects.Fetch`."""
+        history, origins = self.history(incarnation), [generation.origin]
+        if (end := generation.end) is not None:
+            origins.append(Origin(incarnation, end.position, end.term))
+            self._givers[incarnation] = sources
+        async with self.archiver.files_lock(incarnation):
+            await self.archiver.thread(history.pin, generation)
+            new_member = (
+                incarnation in self._state.records and incarnation not in self._state.replicas
+            )
+            with self._reserve.guard(self._tasks) if new_member else nullcontext():
+                try:
+                    for origin in origins:
+                        await self._obtain(history, origin, sources)
+                except HistoryError as error:
+                    # A generation may sleep for longer than the retention before it first runs.
+                    # Its start has the same contents, and exists only if it was published.
+                    try:
+                        await self._obtain(history, Origin(incarnation, generation.start), sources)
+                    except HistoryError:
+                        raise error from None
+            await self.archiver.thread(history.sync)
+
+    # Transfers.
+
+    def _others(self, peers: Iterable[Peer]) -> tuple[list[Source], list[Peer]]:
+        """The other nodes among these: the live ones, and those that are down."""
+        live, others = self._live(), sorted({*peers} - {self._state.config.peer})
+        up: list[Source] = [OtherNode(self._peers, peer) for peer in others if peer in live]
+        return up, [peer for peer in others if peer not in live]
+
+    async def _locate(
+        self, transfer: Transfer, origin: Origin, sources: Sequence[Peer] = ()
+    ) -> None:
+        """Search for the segments that ``origin`` needs: first on this node, then on other nodes,
+        and last in the bucket. It stops as soon as they are found."""
+        ids = [*dict.fromkeys((origin.history, transfer.into.id))]
+
+        def found() -> bool:
+            return transfer.holds(origin)
+
+        await transfer.list_local(source := self.history(origin.history))
+        if not found() and origin.history in self._state.replicas:
+            await transfer.list_remote([(self._unarchived, origin.history)])
+            await transfer.list_local(source)
+        if not found():
+            records = [
+                self._state.records[history_id]
+                for history_id in ids
+                if history_id in self._state.records
+            ]
+            known = [*sources, *(peer for record in records for peer in record.peers)]
+            nodes, down = self._others(known or self._live())
+            await transfer.list_remote(
+                [(node, history_id) for node in nodes for history_id in ids], found
+            )
+            if down and not found():
+                transfer.errors.append(Unavailable("a node that may have it is down"))
+        if not found():
+            await transfer.list_remote(
+                [(fallback, history_id) for fallback in self.sources for history_id in ids], found
+            )
+
+    async def _obtain(self, into: History, origin: Origin, sources: Sequence[Peer]) -> None:
+        if not origin.history:
+            return
+        transfer = Transfer(self.archiver, into)
+        await self._locate(transfer, origin, sources)
+        try:
+            await transfer.obtain(origin)
+        except HistoryError:
+            if not transfer.lost:
+                raise
+            # The places that were not needed at first may have what was damaged or deleted.
+            await self._list_all(transfer, origin.history, sources)
+            await transfer.obtain(origin)
+
+    async def _list_all(
+        self, transfer: Transfer, history: str, sources: Sequence[Peer] = (), *, bucket: bool = True
+    ) -> None:
+        ids = dict.fromkeys((history, transfer.into.id))
+        nodes, _ = self._others(
+            (*sources, *(peer for history_id in ids for peer in self.members(history_id)))
+        )
+        places = [*nodes, *(self.sources if bucket else ())]
+        await transfer.list_remote([(place, history_id) for place in places for history_id in ids])
+
+    @asynccontextmanager
+    async def _scratch(self, history: str) -> AsyncGenerator[History]:
+        """A directory for the segments that one read needs."""
+        place = self._directories.history_scratch / randomness.name()
+        try:
+            yield History(place / self.history(history).id)
+        finally:
+            if place.exists():
+                with trio.CancelScope(shield=True):
+                    await self.archiver.thread(shutil.rmtree, place, True)
+
+    # Reads.
+
+    async def materialize(
+        self,
+        history: str,
+        position: Position,
+        path: Path,
+        *,
+        term: int = 0,
+        sources: Sequence[Peer] = (),
+    ) -> None:
+        """Write the database at exactly this position (H3) to ``path``, atomically. The
+        result is an outer file in WAL mode, as rqlited had it. For ``term``, see :class:`Origin`.
+        The first position of a generation has the contents of its origin."""
+        origin, own = Origin(history, position, term), self.history(history)
+        poll = threads.check_cancelled
+        damaged: list[Damaged] = []
+        with suppress(Gap, FileNotFoundError):
+            try:
+                return await self.archiver.long_thread(own.materialize, origin, path, poll)
+            except Damaged as error:
+                damaged.append(error)
+                self.archiver.discard(own, error)
+        while True:
+            async with self._scratch(history) as scratch:
+                try:
+                    await self._obtain(scratch, origin, sources)
+                except Gap as gap:
+                    raise (Gap(f"{gap}; {damaged[0]}") if damaged else gap) from None
+                try:
+                    return await self.archiver.long_thread(scratch.materialize, origin, path, poll)
+                except Damaged as error:
+                    # Downloads are verified, so the damaged file should be a link to a segment of
+                    # this node.
+                    if not own.path.joinpath(error.segment).exists():
+                        raise
+                    damaged.append(error)
+                    self.archiver.discard(own, error)
+
+    async def materialize_present(self, record: Record, path: Path, *, wake: bool) -> None:
+        """Write a database with all acknowledged writes to ``path``. For ``wake``, see
+        :meth:`resolve`."""
+        replica = self._state.replicas.get(record.incarnation)
+        # The replica alone does not show that the database has never run, because the other members
+        # may have run while this node was down.
+        is_new = record.version == initial_record(record.creation).version
+        never_ran = (
+            is_new and record.phase == "hibernating" and replica and bootstrap.pending(replica)
+        )
+        position = record.generation.start
+        if not never_ran:
+            position = await self.resolve(record.incarnation, wake=wake)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        await self.materialize(record.incarnation, position, path)
+
+    @asynccontextmanager
+    async def _everything(
+        self, history: str, *, bucket: bool, through: Position | None = None
+    ) -> AsyncGenerator[Transfer]:
+        """Yield a transfer that has listed all that the members have. The bucket is listed too if
+        ``bucket`` is set, if the generation is evicted, or if the members can restore nothing.
+
+        ``through`` is a position that a member has reported. If that member has failed since, this
+        raises :class:`Unavailable`, so that a reader does not take an earlier write for the
+        last."""
+        async with self._scratch(history) as scratch:
+            transfer = Transfer(self.archiver, scratch)
+            await transfer.list_remote([(self._unarchived, history)])
+            await transfer.list_local(self.history(history))
+            await self._list_all(transfer, history, bucket=False)
+            record = self._state.records.get(history)
+            evicted = record is not None and record.generation.evicted
+            if bucket or evicted or transfer.timeline(history).head() is None:
+                await transfer.list_remote([(source, history) for source in self.sources])
+            yield transfer
+            # Check afterwards, because a segment that was listed may have been lost meanwhile.
+            if through and transfer.timeline(history).archived(through.generation) < through.index:
+                raise Unavailable("the member that has the newest writes has not responded")
+
+    async def writes_after(
+        self, history: str, after: Position, *, present: Position, bucket: bool = False
+    ) -> tuple[list[Write], Position]:
+        """Like :meth:`Archiver.committed`, but from what all members have; see
+        :func:`search.writes_after`. ``present`` is a result of :meth:`resolve`, and the writes do
+        not end before it. With ``bucket``, what the members lack is read from the bucket."""
+        async with self._everything(history, bucket=bucket, through=present) as transfer:
+            return await search.writes_after(transfer, history, after)
+
+    async def entries(
+        self, history: str, *, before: Position | None = None, limit: int = 100, **wanted: Any
+    ) -> Page:
+        """The newest writes before a position. ``wanted`` has the fields of a
+        :class:`search.Filter`. A page may have fewer than ``limit`` although more follow. A fork
+        lists only its own."""
+        present = None
+        if before is None and history in self._state.records:
+            # Without a majority, the node still shows the writes that it has.
+            with suppress(Unavailable):
+                present = await self._now(history)
+        async with self._everything(history, bucket=False, through=present) as transfer:
+            if transfer.errors and not transfer.timeline(history).segments:
+                raise Unavailable(f"no member has responded: {transfer.errors[0]}")
+            return await search.entries(
+                transfer, history, search.Filter(**wanted), before, max(1, limit)
+            )
+
+    async def resolve(
+        self,
+        history: str,
+        *,
+        time: int | None = None,
+        before: Position | None = None,
+        at: Position | None = None,
+        wake: bool = True,
+    ) -> Position:
+        """A position that can be materialized.
+
+        Args:
+            time: Unix nanoseconds. The last write before the first one that is later.
+            before: The position just before this one. Before a restore, that is its undo.
+            at: This position itself.
+
+        Without any of these it is now: a position that includes every acknowledged write. That
+        wakes a database only if it has stopped with writes that are not known to be committed.
+        Without ``wake``, that raises :class:`Unsettled` instead.
+
+        Raises:
+            Gap: History does not have it. :class:`Expired` and :class:`NotYet` say why.
+            Unavailable: Too few members have responded.
+        """
+        if time is not None:
+            return await self._at_time(history, time)
+        if (position := before or at) is None:
+            return await (self._now(history) if wake else self._settle(history))
+        if before is not None:
+            position = await self._before(history, before)
+        await self._check(history, position)
+        return position
+
+    async def _check(self, history: str, position: Position) -> None:
+        origin = Origin(history, position)
+        for again in (True, False):
+            async with self._scratch(history) as scratch:
+                transfer = Transfer(self.archiver, scratch)
+                await self._locate(transfer, origin)
+            try:
+                transfer.timeline(history).plan(origin)
+            except NotYet as gap:
+                if not again or history not in self._state.records:
+                    raise transfer.explain(gap) from None
+                if position > await self._now(history):
+                    raise
+            except Gap as gap:
+                raise transfer.explain(gap) from None
+            else:
+                return
+
+    async def _before(self, history: str, position: Position) -> Position:
+        async with self._everything(history, bucket=False) as transfer:
+            timeline = transfer.timeline(history)
+        link = timeline.link(position.generation)
+        if link is not None and link.position == position:
+            if (end := ended(link)) is None:
+                raise Gap(f"nothing is before {position}: the database began there")
+            return end.position
+        if not timeline.covers(position.generation, position.index - 1, position.index):
+            await self._check(history, position)
+        return Position(position.generation, position.index - 1)
+
+    async def _at_time(self, history: str, time: int) -> Position:
+        if time > clock.now_ns() + _CLOCKS_NS:
+            raise NotYet("that time is in the future")
+        settled, bucket = history not in self._state.records, False
+        present = None
+        while True:
+            async with self._everything(history, bucket=bucket, through=present) as transfer:
+                try:
+                    position, later = await search.at_time(transfer, history, time)
+                    transfer.timeline(history).plan(Origin(history, position))
+                    if later or settled:
+                        return position
+                except Gap as gap:
+                    # Members that have just restarted do not know which writes are committed, so
+                    # they list none. A young database then seems not to have existed.
+                    if settled or not isinstance(gap, NotCreated):
+                        if bucket or not self.sources:
+                            raise transfer.explain(gap) from None
+                        bucket = True
+                        continue
+            # The members that were listed may not have applied a write before that time yet.
+            present = await self._now(history)
+            settled = True
+
+    async def _now(self, history: str) -> Position:
+        try:
+            return await self._settle(history)
+        except Unsettled:
+            if self.wake is None or (record := self._state.records.get(history)) is None:
+                raise
+            await self.wake(record)
+        return await self._settle(history, waking=True)
+
+    async def archive_everywhere(self, history: str) -> None:
+        """Have the live members archive what they know to be committed. A bookmark needs that,
+        because a log is cut without archiving if the disk is short. Raises the first error if no
+        member has succeeded."""
+
+        async def archive(peer: Peer) -> None:
+            await self._progress(peer, history, archive=True)
+
+        live = self._live() | {self._state.config.peer}
+        members = [peer for peer in self.members(history) if peer in live]
+        errors = await run_for_each(members, archive)
+        if errors and len(errors) == len(members):
+            raise errors[0]
+
+    async def _progress(self, peer: Peer, history: str, *, archive: bool) -> Progress | None:
+        if peer == self._state.config.peer:
+            return await self.archiver.progress(history, archive=archive)
+        return await self._peers.progress(peer, history, archive=archive)
+
+    async def _settle(self, history: str, *, waking: bool = False) -> Position:
+        """Return a position that includes every acknowledged write. Such a write is in the log of
+        at least one member of any majority. So a committed position includes all of them if a
+        majority has no write after it. This needs no strong read, which would cost a database its
+        seal. With ``waking``, it waits for members that have not started their rqlited yet."""
+        reports: dict[Peer, Progress] = {}
+        last_writes: dict[tuple[int, Peer], int] = {}
+        """The lowest last write that each member has reported, by generation and peer. Keeping the
+        lowest means that new writes cannot postpone the result."""
+
+        def reached(record: Record) -> Position | None:
+            number = record.generation.number
+            if any(report.generation > number for report in reports.values()):
+                return None
+            own = (report.committed for report in reports.values() if report.generation == number)
+            index = max(own, default=record.generation.index)
+            done = [
+                last_writes.get((number, member.peer), index + 1) <= index
+                for member in record.joined
+            ]
+            return Position(number, index) if sum(done) >= record.quorum else None
+
+        async def poll(peer: Peer) -> bool:
+            # A member that has just died is still live, and its request lasts until the timeout.
+            # The others are polled again meanwhile, because they are a majority without it.
+            assert record is not None
+            while True:
+                try:
+                    report = await self._progress(peer, history, archive=False)
+                finally:
+                    awaited.discard(peer)
+                if report is not None:
+                    reports[peer] = report
+                    if report.last_write is not None:
+                        key = report.generation, peer
+                        last_writes[key] = min(report.last_write, last_writes.get(key, 1 << 64))
+                if (confirmed := reached(record) is not None) or not awaited:
+                    return confirmed
+                await trio.sleep(_SETTLE_AGAIN_S)
+
+        deadline = trio.current_time() + _SETTLE_S
+        backoff = Backoff(_SETTLE_POLL_S, longest=0.5)
+        while (record := self._state.records.get(history)) is not None:
+            live = self._live() | {self._state.config.peer}
+            awaited = live.intersection(record.peers)
+            errors = await run_for_each([peer for peer in record.peers if peer in live], poll)
+            if (position := reached(record)) is not None:
+                return position
+            counted = sum((record.generation.number, peer) in last_writes for peer in record.peers)
+            stopped = not any(report.running for report in reports.values())
+            late = trio.current_time() > deadline
+            if counted >= record.quorum and stopped and (late or not waking):
+                raise Unsettled("the database has stopped uncleanly, and has not woken since")
+            if late:
+                because = f": {errors[0]}" if errors else ""
+                raise Unavailable(f"no majority of the members confirms the newest write{because}")
+            await trio.sleep(backoff.next())
+        raise Gap("the database does not exist")
+
+    # Whole histories.
+
+    async def stage(self, file: Path) -> Origin:
+        """Make a history on this node from a checked SQLite file without a write-ahead log. It is
+        deleted after a day."""
+        history, position = self.history(f"{STAGED}{randomness.name(16)}"), Position(1, 1)
+        try:
+            await self.archiver.long_thread(history.store, file, position, clock.now_ns())
+            await self.archiver.thread(history.sync)
+        except BaseException as error:
+            shutil.rmtree(history.path, ignore_errors=True)
+            if isinstance(error, ValueError):
+                raise HistoryError(f"the file cannot be staged: {error}") from None
+            raise
+        return Origin(history.id, position)
+
+    async def delete(self, history: str) -> None:
+        """Durably delete this node's directory."""
+        self._incomplete.pop(history, None)
+        self._givers.pop(history, None)
+        self.archiver.growth.forget(history)
+        async with self.archiver.files_lock(history), self.archiver.log_lock(history):
+            await self.archiver.thread(self.history(history).erase)
+
+    # Gaps (H2).
+
+    def _mark_incomplete(self, history: str) -> None:
+        if self._keep_s and history in self._state.replicas:
+            self._incomplete[history] = trio.current_time() + _FILL_S
+            with suppress(OSError):
+                self.history(history).path.joinpath(INCOMPLETE).touch()
+
+    async def fill(self, incarnation: str) -> None:
+        """Copy what the other members have within the window, and this member lacks. In a cluster
+        that evicts nothing, an evicted generation is a restored one, which the bucket has."""
+        history, archiver = self.history(incarnation), self.archiver
+        record = self._state.records.get(incarnation)
+        restored = bool(record and record.generation.evicted and not self._state.config.evict_after)
+
+        def unwanted() -> bool:
+            """Return whether the gaps should be left unfilled, for example after an eviction. The
+            members evict one after another, so the first would otherwise fetch everything back from
+            the others."""
+            replica = self._state.replicas.get(incarnation)
+            evicted = replica and replica.record.generation.evicted and bootstrap.pending(replica)
+            return bool(replica is None or (evicted and not restored)) or not history.path.exists()
+
+        if unwanted():
+            self._givers.pop(incarnation, None)
+            return
+        transfer, givers = Transfer(archiver, history), self._givers.get(incarnation, ())
+        await transfer.list_local()
+        await self._list_all(transfer, incarnation, givers, bucket=restored)
+        cutoff, bookmarks = (
+            self.retention.cutoff(incarnation),
+            self.retention.bookmarks(incarnation),
+        )
+
+        def lacking() -> tuple[list[Segment], list[Position]]:
+            whole, own = transfer.timeline(incarnation), history.timeline()
+            kept = Timeline(
+                incarnation, {*whole.published()} - {*whole.needless(cutoff, bookmarks)}
+            )
+            segments, starts = list[Segment](), [*bookmarks]
+            for number in kept.generations():
+                link, reached = kept.link(number), None
+                segments += [link] if link is not None and own.link(number) is None else []
+                for segment, after, through in kept.steps(number):
+                    segments += [] if own.covers(number, after, through) else [segment]
+                    starts += [] if after == reached else [Position(number, after)]
+                    reached = through
+                starts.append(Position(number, kept.archived(number)))
+            return segments, [
+                position for position in starts if kept.holds(Origin(incarnation, position))
+            ]
+
+        segments, starts = await archiver.thread(lacking)
+        # Fetch one item at a time, so that a reconfiguration does not wait for the whole history.
+        for wanted in (*segments, *starts):
+            if self._reserve.spare() < self._reserve.wanted:
+                raise Unavailable("this node has too little free disk space")
+            async with archiver.files_lock(incarnation):
+                if unwanted():
+                    return
+                if isinstance(wanted, Segment):
+                    await transfer.store([wanted])
+                else:
+                    await transfer.obtain(Origin(incarnation, wanted))
+        # The mark must outlast the gaps, and copied idle ranges and links are not durable yet.
+        await archiver.thread(history.sync)
+        if transfer.errors or transfer.lost or self._others(self.members(incarnation))[1]:
+            raise Unavailable("a member has not responded")
+        self._givers.pop(incarnation, None)
+        if incarnation not in self._incomplete:
+            history.path.joinpath(INCOMPLETE).unlink(missing_ok=True)

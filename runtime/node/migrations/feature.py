@@ -1,0 +1,31 @@
+"""Builds the services of fleet migrations."""
+
+from __future__ import annotations
+
+from runtime.common.settings.load import Settings
+from runtime.common.tasks.migrations import Finding, Task
+from runtime.node.history.service import Histories
+from runtime.node.migrations.commands import Migrations
+from runtime.node.migrations.rollouts import Rollouts
+from runtime.node.migrations.store import SetStore
+from runtime.node.scans.scanner import Scanner
+from runtime.node.services.local_node import LocalNode
+from runtime.node.workers.workers import GatewayHost
+
+
+def add_migrations(
+    node: LocalNode,
+    settings: Settings,
+    *,
+    gateway: GatewayHost,
+    histories: Histories,
+    scanner: Scanner[Task, Finding],
+) -> SetStore:
+    """Add the services to the node, and return the store of the migration sets."""
+    store = SetStore(node, gateway)
+    node.add(
+        store,
+        Rollouts(node, store, gateway, scanner, histories),
+        Migrations(node.state, store, scanner, settings.gateway.migration_timeout),
+    )
+    return store

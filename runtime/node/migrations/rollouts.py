@@ -1,0 +1,333 @@
+"""Executes rollouts and undos, on the coordinator of the cluster.
+
+All progress is in the stored set and in the databases themselves, so another node continues where a
+dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
+set advances by compare-and-swap.
+
+See ``specs/design/migrations.md#rollouts``.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterable
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+from msgspec.structs import replace
+
+from protocol import limits
+from protocol.cluster import directory
+from protocol.ids import DatabaseName
+from protocol.inputs import PutToSleep
+from protocol.report import views
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.common.machine import timeouts
+from runtime.common.operations.declaration import Rejected
+from runtime.common.operations.migrations import Fault
+from runtime.common.requests.problems import ApiError
+from runtime.common.sql.sets import MigrationSet
+from runtime.common.sql.work import MIGRATE_ENDPOINT, Migrate, Migrated
+from runtime.common.tasks import migrations as tasks
+from runtime.common.tasks.migrations import Task
+from runtime.node.history.service import Histories
+from runtime.node.migrations import changes, undo
+from runtime.node.migrations.store import Sets, SetStore
+from runtime.node.scans.scanner import Scanner
+from runtime.node.services.local_node import LocalNode
+from runtime.node.services.service import Service
+from runtime.node.workers.workers import GatewayHost
+
+AT_A_TIME: Final = 4
+"""How many databases of one set are migrated at a time. Clients' wakes compete with these."""
+UNAVAILABLE_S: Final = 120.0
+"""A database that cannot be reached for this long is listed and left behind, and its next statement
+migrates it. No client can wait that long for a slow database, so that one counts as failed."""
+_POLL_S: Final = 0.25
+_RETRY_S: Final = 1.0
+_FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
+
+log = structlog.stdlib.get_logger("migrations")
+
+
+def databases(state: NodeState, app: str, match: str) -> list[Record]:
+    """Return the records of a set's databases in the order of their names, without quarantined
+    ones."""
+    records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
+    return [
+        record
+        for record in records
+        if record.phase != "quarantined" and fnmatchcase(record.creation.name, match)
+    ]
+
+
+def _stage(migration_set: MigrationSet) -> object:
+    """Return a value that identifies the set's current stage. While it stays the same, the work
+    that was begun for the set is still wanted."""
+    return (
+        migration_set.match,
+        migration_set.state,
+        migration_set.wave,
+        migration_set.force,
+        migration_set.plan.digest(migration_set.plan.last),
+    )
+
+
+class Rollouts(Service):
+    """Runs the waves of rollouts and the restores of undos."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        store: SetStore,
+        gateway: GatewayHost,
+        scanner: Scanner[Task, tasks.Finding],
+        histories: Histories,
+    ) -> None:
+        self._node, self._state, self._store, self._gateway = node, node.state, store, gateway
+        self._scanner, self._histories = scanner, histories
+        self._running: set[tuple[str, str]] = set()
+
+    async def run(self) -> None:
+        """Start the next step of each set that this node coordinates, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                await timeouts.sleep_until_poll(_POLL_S)
+                for app, migration_set in self._ours("rolling", "undoing"):
+                    if (app, migration_set.match) not in self._running:
+                        self._running.add((app, migration_set.match))
+                        nursery.start_soon(self._step, app, migration_set)
+
+    def problems(self) -> list[Finding]:
+        findings: list[Finding] = []
+        for app, migration_set in self._ours("paused", "done"):
+            if migration_set.state == "paused":
+                problem = "is paused"
+            elif failed := self._still_failed(app, migration_set):
+                problem = f"has failed on {failed} of its databases"
+            else:
+                continue
+            subject = f"the migration of {app}/{migration_set.match}"
+            text = f"{subject} {problem}: see torpor migrate status"
+            findings.append(Finding("warning", "migration", text))
+        return findings
+
+    def _still_failed(self, app: str, migration_set: MigrationSet) -> int:
+        """Count the databases that keep an old schema until somebody resumes the rollout."""
+        count = 0
+        for name, contents in migration_set.final.items():
+            record = directory.chosen(self._state, DatabaseName(app, name).internal)
+            if record is not None and changes.contents_of(record) == contents:
+                count += 1
+        return count
+
+    def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
+        every = self._store.of_app.items()
+        found = [
+            (app, migration_set)
+            for app, sets in every
+            for migration_set in sets
+            if migration_set.state in states
+        ]
+        return found if found and self._node.coordinates() else []
+
+    async def _step(self, app: str, migration_set: MigrationSet) -> None:
+        """Run one wave, or the restores of an undo. After an error, :meth:`run` starts the step
+        again."""
+
+        def wanted() -> bool:
+            """Return whether this step is still wanted. Once it is not, databases are skipped, so
+            the answer must stay False or the step could count as done."""
+            nonlocal given_up
+            stages = map(_stage, self._store.of_app.get(app, ()))
+            given_up = (
+                given_up or _stage(migration_set) not in stages or not self._node.coordinates()
+            )
+            return not given_up
+
+        async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
+            def of_all(sets: Sets) -> Sets:
+                return tuple(
+                    changed(now) if _stage(now) == _stage(migration_set) else now for now in sets
+                )
+
+            await self._store.change(app, of_all)
+
+        async def work(records: Iterable[Record]) -> None:
+            for record in records:
+                name = record.creation.name
+                try:
+                    error = await self._until_done(partial(do, migration_set, record), wanted)
+                except Rejected as rejected:
+                    error = Fault(rejected.problem)
+                    if not migration_set.needs_rollout(name):
+                        unreached[name] = error
+                        continue
+                if error is not None:
+                    errors[name] = error
+                    if migration_set.state == "rolling":
+                        current = self._state.records.get(record.incarnation, record)
+                        final[name] = changes.contents_of(current)
+                    if changes.failed(migration_set, errors).state == "paused":
+                        nursery.cancel_scope.cancel()
+
+        do = self._restore if migration_set.state == "undoing" else self._migrate
+        errors: dict[str, Fault] = {}
+        unreached: dict[str, Fault] = {}
+        final: dict[str, tuple[str, int]] = {}
+        given_up = False
+        try:
+            await self._store.load()
+            records = iter(await self._due(app, migration_set))
+            async with trio.open_nursery() as nursery:
+                for _ in range(AT_A_TIME):
+                    nursery.start_soon(work, records)
+            if wanted():
+                await change(
+                    partial(
+                        _after, began=migration_set, errors=errors, unreached=unreached, final=final
+                    )
+                )
+                log.info(
+                    "wave ended",
+                    app=app,
+                    match=migration_set.match,
+                    wave=migration_set.wave,
+                    failed=len(errors),
+                )
+        except Rejected as rejected:
+            log.warning(
+                "wave interrupted", app=app, match=migration_set.match, because=str(rejected)
+            )
+            await trio.sleep(_RETRY_S)
+        except Exception:
+            # An uncaught error would end this node, and then each node that takes over the rollout.
+            log.exception("wave failed", app=app, match=migration_set.match)
+            await trio.sleep(UNAVAILABLE_S)
+        finally:
+            self._running.remove((app, migration_set.match))
+
+    async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
+        """Return the databases of this stage. Those that are awake come first."""
+        records = databases(self._state, app, migration_set.match)
+        records.sort(key=lambda record: record.phase != "active")
+        if migration_set.wave in _FIRST:
+            return records[_FIRST[migration_set.wave]]
+        if migration_set.wave == "awake":
+            awake = [record for record in records if record.phase == "active"]
+            slow_or_failed = [
+                record
+                for record in records[len(awake) :]
+                if migration_set.needs_rollout(record.creation.name)
+            ]
+            return awake + await self._not_done(migration_set, slow_or_failed)
+        return await self._not_done(migration_set, records)
+
+    async def _not_done(self, migration_set: MigrationSet, records: list[Record]) -> list[Record]:
+        """Return those of these databases that still have to be migrated, or restored by an undo.
+        This wakes none."""
+        found = await self._scanner.run(records, _survey(migration_set))
+        reached = (
+            range(migration_set.previous + 1)
+            if migration_set.state == "undoing"
+            else (migration_set.plan.last,)
+        )
+        done = {
+            database.database
+            for database in found.databases
+            if database.number is not None and database.recorded in reached
+        }
+        return [record for record in records if record.creation.name not in done]
+
+    async def _until_done(
+        self, do: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
+    ) -> Fault | None:
+        """Call ``do`` and return its result, retrying after errors that may pass. Raises
+        :class:`Rejected` if they last for :data:`UNAVAILABLE_S`. Returns None if the database is
+        gone or the work is no longer wanted."""
+        until = math.inf
+        while wanted():
+            try:
+                return await do()
+            except Rejected as rejected:
+                if rejected.problem == "no-such-database":
+                    break
+                # The time counts from the first error, because an attempt may take much longer.
+                until = min(until, trio.current_time() + UNAVAILABLE_S)
+                if trio.current_time() > until:
+                    raise
+            await trio.sleep(_RETRY_S)
+        return None
+
+    async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
+        """Migrate one database, and return its fault if that fails. A database that wakes for this
+        hibernates again at once, unless a client comes."""
+        app, name, last = record.creation.app, record.creation.name, migration_set.plan.last
+        woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
+        body = msgspec.json.encode(Migrate(name, last))
+        try:
+            timeout_s = self._gateway.config.migration_timeout_s
+            response = await self._gateway.submit(app, MIGRATE_ENDPOINT, body, timeout_s)
+        except ApiError as problem:
+            raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
+        result = msgspec.json.decode(response, type=Migrated)
+        if woken:
+            await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
+        if result.number < last and result.fault is None:
+            raise Rejected("its leader's node does not know the migration yet", "unavailable")
+        return result.fault
+
+    async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
+        """Restore one database to its state before the withdrawn migrations. Its schema is read
+        again first, because another node may have restored it meanwhile."""
+        record = self._state.records.get(record.incarnation, record)
+        found = next(
+            iter((await self._scanner.run([record], _survey(migration_set))).databases), None
+        )
+        if found is None:  # The database was dropped.
+            return None
+        if found.number is None:
+            raise Rejected(found.error, "unavailable")
+        if found.recorded <= migration_set.previous:
+            return None
+        return await undo.restore_before(
+            self._node,
+            self._histories,
+            record.incarnation,
+            migration_set.withdrawn,
+            force=migration_set.force,
+        )
+
+
+def _survey(migration_set: MigrationSet) -> Task:
+    """Return a task that reads which of the set's migrations a database has, including those that
+    are withdrawn."""
+    return Task(
+        replace(
+            migration_set.plan, migrations=migration_set.plan.migrations + migration_set.withdrawn
+        ),
+        runs=False,
+    )
+
+
+def _after(
+    migration_set: MigrationSet,
+    began: MigrationSet,
+    errors: dict[str, Fault],
+    unreached: dict[str, Fault],
+    final: dict[str, tuple[str, int]],
+) -> MigrationSet:
+    """Return the set after a wave, which has begun with the set ``began``."""
+    migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
+    migration_set = changes.made_final(migration_set, final)
+    if migration_set.state == "paused":
+        return migration_set
+    if began.wave in ("awake", "rest"):  # These waves try all databases that have failed before.
+        migration_set = changes.without_failures(migration_set, began.final.keys() - final.keys())
+    return changes.advanced(migration_set)

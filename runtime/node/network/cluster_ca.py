@@ -1,0 +1,157 @@
+"""The cluster's own certificate authority, and the certificate for clients that it issues.
+
+Every node derives the CA's key from the cluster's founding secret, or has inherited it from the
+cluster that this one was restored from. So it is the same on all, and it never expires.
+
+A gateway's certificate exists only in memory. It is issued at each start, and again after a month
+or when the machine's addresses change.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import ipaddress
+import socket
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import psutil
+import structlog
+import trio
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from runtime.common.machine import clock
+from runtime.common.settings.kinds import HOST
+from runtime.common.settings.tls_pair import Pair
+from runtime.node.network import certificates
+from torpor.pins import hash_of
+
+POLL_S: Final = 10.0
+RENEW_AFTER: Final = dt.timedelta(days=30)
+_BACKDATED: Final = dt.timedelta(days=30)
+"""A certificate is valid from this long before it is issued, so that clients whose clocks are
+behind accept it."""
+_VALID: Final = dt.timedelta(days=365)
+"""How long a certificate is valid after it is issued. Together with ``_BACKDATED``, this stays
+below the 398 days that some browsers allow."""
+_PEM: Final = serialization.Encoding.PEM
+
+log = structlog.stdlib.get_logger("gateway")
+
+
+def _now() -> dt.datetime:
+    return dt.datetime.fromtimestamp(clock.now(), dt.UTC)
+
+
+def ca_key(secret: bytes) -> bytes:
+    """The CA's private key for a founding secret, 32 bytes. It reveals nothing of the secret."""
+    key = certificates.derived_key(secret, b"torpor cluster ca 1")
+    return key.private_numbers().private_value.to_bytes(32)
+
+
+class ClusterCa:
+    """The CA with this :func:`ca_key`, named after ``cluster``. ``pem`` is its certificate, the
+    same bytes on every node, and ``hash`` is what tokens and ``torpor login`` pin."""
+
+    def __init__(self, key: bytes, cluster: str) -> None:
+        self._key = ec.derive_private_key(int.from_bytes(key), ec.SECP256R1())
+        self._name = _name(f"Torpor cluster {cluster}")
+        self.pem: Final = (
+            certificates.builder(self._name, self._key.public_key(), self._name, self._key)
+            .serial_number(1)
+            .not_valid_before(certificates.BEGIN)
+            .not_valid_after(certificates.END)
+            .sign(self._key, hashes.SHA256(), ecdsa_deterministic=True)
+            .public_bytes(_PEM)
+            .decode()
+        )
+        self.hash: Final = hash_of(self.pem)
+
+    def issue(self, hosts: Iterable[str], now: dt.datetime | None = None) -> Pair:
+        """Issue a server certificate with a new key, for the names and addresses in ``hosts``. The
+        returned chain has that certificate, followed by the CA's."""
+        own, now = ec.generate_private_key(ec.SECP256R1()), now or _now()
+        certificate = (
+            certificates.builder(_name("Torpor node"), own.public_key(), self._name, self._key)
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(now - _BACKDATED)
+            .not_valid_after(now + _VALID)
+            .add_extension(x509.SubjectAlternativeName(map(_alternative, hosts)), critical=False)
+            .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+            .sign(self._key, hashes.SHA256())
+        )
+        key = own.private_bytes(
+            _PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        return Pair(certificate.public_bytes(_PEM) + self.pem.encode(), key)
+
+
+class IssuedTls:
+    """A gateway's certificate from the cluster's CA, for ``hosts`` and for this machine's own name
+    and addresses. It is used like :class:`~runtime.node.workers.public_tls.PublicTls`."""
+
+    problem: Final = ""
+
+    def __init__(
+        self, ca: ClusterCa, hosts: Iterable[str], now: Callable[[], dt.datetime] = _now
+    ) -> None:
+        self.ca, self._given, self._now = ca, frozenset(hosts), now
+        self._hosts, self._issued = self._given | own_hosts(), now()
+        self.pair = ca.issue(sorted(self._hosts), self._issued)
+
+    @property
+    def ends(self) -> dt.datetime:
+        """When the certificate stops being valid."""
+        return x509.load_pem_x509_certificate(self.pair.certificate).not_valid_after_utc
+
+    async def monitor(self, changed: Callable[[Pair], None]) -> None:
+        """Call ``changed`` with each new pair, until cancelled."""
+        while True:
+            await trio.sleep(POLL_S)
+            hosts, now = self._given | own_hosts(), self._now()
+            # Renew also if the certificate was issued in the future, because the clock may have
+            # been ahead at that time.
+            if hosts <= self._hosts and self._issued <= now < self._issued + RENEW_AFTER:
+                continue
+            self._hosts, self._issued = hosts, now
+            self.pair = self.ca.issue(sorted(hosts), now)
+            log.info("the gateway's certificate was renewed", ends=self.ends.isoformat())
+            changed(self.pair)
+
+
+def own_hosts() -> frozenset[str]:
+    """This machine's name, and the addresses of its interfaces, without link-local ones."""
+    name = socket.gethostname().lower()
+    found = {"localhost", name} if HOST.fullmatch(name) else {"localhost"}
+    try:
+        interfaces = psutil.net_if_addrs()
+    # A sandbox without netlink cannot list the interfaces.
+    except OSError:
+        interfaces = {}
+    for addresses in interfaces.values():
+        ips = [
+            interface_address.address
+            for interface_address in addresses
+            if interface_address.family in (socket.AF_INET, socket.AF_INET6)
+        ]
+        found |= {ip for ip in ips if not ipaddress.ip_address(ip).is_link_local}
+    return frozenset(found)
+
+
+def der(pair: Pair) -> bytes:
+    """The first certificate of a pair, as a client receives it."""
+    return x509.load_pem_x509_certificate(pair.certificate).public_bytes(serialization.Encoding.DER)
+
+
+def _name(text: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
+
+
+def _alternative(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)

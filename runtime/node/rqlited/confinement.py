@@ -1,0 +1,90 @@
+"""The files and ports that an rqlited may use: a second defence behind SQL validation.
+
+Whatever SQL reaches it, the process cannot read another database or the node's secrets. It
+writes only in its own ``rqlite/`` and ``tmp/``, reads its credentials and the system files that Go
+and libc need, and listens on its two ports. It may connect anywhere, since only Raft knows the
+other members' addresses."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from attrs import frozen
+
+from runtime.common.confinement import confined_start, landlock
+from runtime.common.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.preparation import StartSpec
+
+Wanted = Literal["auto", "require", "off"]
+TRY_S: Final = 10.0
+
+_SYSTEM: Final = (
+    *all_with(RUN, ("/lib", "/lib64", "/usr/lib", "/usr/lib64")),
+    *all_with(
+        READ,
+        (
+            "/proc/sys/net/core/somaxconn",
+            "/sys/kernel/mm/transparent_hugepage",
+            "/dev/urandom",
+            "/dev/random",
+            "/etc/hosts",
+            "/etc/ld.so.cache",
+            "/etc/localtime",
+            "/etc/nsswitch.conf",
+            "/etc/pki/tls/certs",
+            "/etc/resolv.conf",
+            "/etc/ssl/certs",
+            "/usr/share/zoneinfo",
+        ),
+    ),
+    *all_with(DEVICE, ("/dev/null",)),
+)
+
+
+class CannotConfine(Exception):
+    """``rqlite.confine`` is ``require``, but rqlited cannot be confined here. The text is one
+    line."""
+
+
+@frozen
+class ConfinementStatus:
+    """Whether rqlited is confined, and the text that reports this to an operator."""
+
+    confine: bool
+    description: str
+
+
+def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
+    """Decide whether rqlited is confined. Try the binary once: one that needs libraries from
+    elsewhere would otherwise fail at each start. Raises :class:`CannotConfine`."""
+    if wanted == "off":
+        return ConfinementStatus(False, "not confined: rqlite.confine is off")
+    version = landlock.abi()
+    if version < landlock.LEAST:
+        cause = (
+            f"this kernel has no Landlock (ABI {landlock.LEAST}, Linux 5.19; lsm= can "
+            "switch it off)"
+        )
+    elif not confined_start.runs(bare(binary), [str(binary.path), "-version"], TRY_S):
+        cause = f"{binary.path} does not run confined; it may need files outside /lib and /usr/lib"
+    else:
+        return ConfinementStatus(True, f"confined to its directories (Landlock ABI {version})")
+    if wanted == "require":
+        raise CannotConfine(
+            f"rqlite.confine is require, but {cause}; write auto to run rqlited unconfined then"
+        )
+    return ConfinementStatus(False, f"not confined: {cause}")
+
+
+def bare(binary: Binary) -> Confinement:
+    """Return what the program needs without a database."""
+    return Confinement(((binary.path, RUN), *_SYSTEM))
+
+
+def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confinement:
+    """Return the files and ports that this run may use."""
+    own = ((files.rqlite, OWN), (files.temporary, OWN), (binary.path, RUN))
+    secrets = ((files.tls, READ), (files.users, READ))
+    return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_port))

@@ -1,0 +1,49 @@
+"""The password of rqlited's HTTP port, without which any local process could bypass the gateway and
+its API keys.
+
+All members of a database need the same password, because followers forward it to the leader. It is
+derived from the database's TLS identity, which all members have, so it needs no storage,
+exchange or rotation of its own."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+from base64 import b64encode
+from contextlib import suppress
+from typing import Final
+
+from runtime.common.machine.directories import ReplicaFiles, write_atomic
+
+USER: Final = "torpor"
+_PURPOSE: Final = b"password of rqlited's HTTP port"
+
+
+def password_of(files: ReplicaFiles) -> str:
+    """The password of this database. Raises OSError if its TLS identity cannot be read."""
+    return hmac.digest(files.tls.read_bytes(), _PURPOSE, hashlib.sha256).hex()
+
+
+def admit(files: ReplicaFiles) -> str:
+    """Write rqlited's ``-auth`` file, and return the password. Raises OSError."""
+    password = password_of(files)
+    users = [{"username": USER, "password": password, "perms": ["all"]}]
+    text = json.dumps(users).encode()
+    with suppress(FileNotFoundError):
+        # Keep a file that is already correct. Replacing it would make ext4 flush it at every wake.
+        if files.users.read_bytes() == text and not files.users.stat().st_mode & 0o077:
+            return password
+    # A loss costs nothing, because each start compares the file and writes it again.
+    write_atomic(files.users, text, durable=False, private=True)
+    return password
+
+
+def authorization(password: str) -> str:
+    """Return the value of the ``Authorization`` header."""
+    return f"Basic {b64encode(f'{USER}:{password}'.encode()).decode()}"
+
+
+def url(address: str, password: str) -> str:
+    """Return rqlited's URL including the password. It must not be logged."""
+    return f"http://{USER}:{password}@{address}"

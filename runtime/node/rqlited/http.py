@@ -1,0 +1,280 @@
+"""The node's HTTP client for one local rqlited: strong reads, status and snapshots.
+
+rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``, so both are
+checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect. No
+connection is opened in advance: an unused one delays rqlited's shutdown by five seconds.
+
+Every request of the node passes :meth:`RqliteHttp.request`, which resumes a paused rqlited.
+So no caller needs to know about pauses."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from types import TracebackType
+from typing import Any, Final, Literal, cast
+from urllib.parse import quote
+
+import httptools
+import trio
+from attrs import frozen
+
+from runtime.common.machine import timeouts
+from runtime.node.rqlited.credentials import authorization
+from runtime.node.rqlited.usage import Usage
+
+_BODY: Final = 4 * 1024 * 1024
+"""The size limit of a response body in bytes. ``/status`` needs only a few KB."""
+_IDLE: Final = 2
+_CHUNK: Final = 65536
+_BATCHES: Final = quote("SELECT batches FROM state")
+
+
+class RqliteError(Exception):
+    """A request failed or timed out."""
+
+
+@frozen
+class Reply:
+    status: int
+    body: bytes
+
+    def json(self) -> dict[str, Any]:
+        """Raises :class:`RqliteError` unless this is a 200 with a JSON object that holds no
+        error, not even that of a statement."""
+        fields = self.document()
+        for result in fields.get("results", ()):
+            if "error" in result:
+                raise RqliteError(str(result["error"])[:300])
+        return fields
+
+    def document(self) -> dict[str, Any]:
+        """Like :meth:`json`, but a statement may have failed."""
+        if self.status != 200:
+            raise RqliteError(
+                f"HTTP {self.status}: {self.body[:300].decode(errors='replace').strip()}"
+            )
+        try:
+            value: Any = json.loads(self.body)
+        except ValueError:
+            raise RqliteError(f"not JSON: {self.body[:100]!r}") from None
+        if not isinstance(value, dict):
+            raise RqliteError(f"no JSON object: {self.body[:100]!r}")
+        fields = cast("dict[str, Any]", value)
+        if "error" in fields:
+            raise RqliteError(str(fields["error"])[:300])
+        return fields
+
+
+@frozen
+class Store:
+    """The state of rqlited's store, from ``/status``."""
+
+    fsm_index: int
+    """The index of the last log entry that was applied to SQLite."""
+    leader_id: str
+    """The leader's node id; empty if it is unknown."""
+    leads: bool
+    """Whether this member is the leader."""
+    addresses: Mapping[str, str]
+    """The voters of its own Raft configuration: node id → Raft address."""
+    copying: Mapping[str, str]
+    """The Raft addresses of the non-voters, which are still catching up, by node id."""
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """The voters' node ids, sorted."""
+        return tuple(sorted(self.addresses))
+
+
+class _Response:
+    """Collects one response from the parser's callbacks."""
+
+    def __init__(self) -> None:
+        self.parser = httptools.HttpResponseParser(self)
+        self.body = bytearray()
+        self.complete = self.keep_alive = False
+
+    def on_body(self, body: bytes) -> None:
+        self.body += body
+
+    def on_message_complete(self) -> None:
+        self.complete, self.keep_alive = True, self.parser.should_keep_alive()
+
+
+class RqliteHttp:
+    """A client for a few concurrent requests. Methods take a timeout ``within`` in seconds
+    (:mod:`runtime.common.machine.timeouts`), and raise :class:`RqliteError`. Only a GET on a dead
+    keep-alive connection is retried."""
+
+    def __init__(self, host: str, port: int, password: str = "") -> None:
+        self.password = password
+        """See :mod:`runtime.node.rqlited.credentials`."""
+        self.usage = Usage()
+        self.last_store: Store | None = None
+        """What :meth:`store` has last returned."""
+        self._paused_uses: int | None = None
+        """:attr:`Usage.uses` at that time, if the process was paused."""
+        self._host = host
+        self._port = port
+        self._idle: list[trio.SocketStream] = []
+
+    async def __aenter__(self) -> RqliteHttp:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the idle keep-alive connections. This is synchronous, because there is nothing to
+        flush."""
+        while self._idle:
+            self._idle.pop().socket.close()
+
+    async def strong_read(self, within: float) -> int:
+        """Read through the Raft log, which succeeds only when a quorum has committed every entry
+        before the read. Returns :meth:`batches`."""
+        return await self.batches("strong", within)
+
+    async def batches(self, level: Literal["none", "weak", "strong"], within: float) -> int:
+        """Return how many batches the leader has, or with the level ``none`` this member. The
+        result is 0 if the file is too damaged to say. That is no error here, because only a member
+        that serves is repaired."""
+        milliseconds = max(1, math.ceil(within * 1000))
+        target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={_BATCHES}"
+        reply = (await self.request("GET", target, within)).document()
+        match reply.get("results"):
+            case [{"values": [[int(batches)]]}]:
+                return batches
+            case [_]:
+                return 0
+            case _:
+                raise RqliteError(f"a {level} read gave {str(reply)[:200]}")
+
+    async def store(self, within: float) -> Store:
+        """The store's state. Call it rarely: rqlited walks through its data directory for it, which
+        takes a few milliseconds. A paused rqlited is asked only once until its next use."""
+        uses, was_paused = self.usage.uses, self.usage.paused
+        if self.last_store is None or self._paused_uses != uses:
+            self.last_store = await self._request_store(within)
+            self._paused_uses = uses if was_paused else None
+        return self.last_store
+
+    async def _request_store(self, within: float) -> Store:
+        try:
+            store = (await self.request("GET", "/status", within)).json()["store"]
+            leader = store["leader"]["node_id"]
+            voters, copying = (
+                {
+                    node["id"]: node["addr"]
+                    for node in store["nodes"] or ()
+                    if (node["suffrage"] == "Voter") == votes
+                }
+                for votes in (True, False)
+            )
+            leads = leader == store["node_id"] != ""
+            return Store(int(store["fsm_index"]), leader, leads, voters, copying)
+        except (KeyError, TypeError, ValueError) as error:
+            raise RqliteError(f"/status is not as expected: {error!r}") from None
+
+    async def snapshot(self, kept: int, within: float) -> None:
+        """Fold the WAL into ``db.sqlite``, and keep the last ``kept`` entries of Raft's log. This
+        succeeds also if there was nothing new. After any error the result is unknown."""
+        reply = await self.request("POST", f"/snapshot?trailing_logs={kept}", within)
+        if reply.status != 200 and b"nothing new to snapshot" not in reply.body:
+            reply.json()
+
+    async def remove(self, node_id: str, within: float) -> None:
+        """Take a node out of the Raft configuration. After an error it is not known whether it
+        happened."""
+        reply = await self.request(
+            "DELETE", "/remove", within, json.dumps({"id": node_id}).encode()
+        )
+        if reply.status != 200:
+            raise RqliteError(
+                f"HTTP {reply.status}: {reply.body[:300].decode(errors='replace').strip()}"
+            )
+
+    async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
+        """Send one request, and return the response whatever its status is. Only a transport
+        failure, a timeout or an oversized response raises :class:`RqliteError`."""
+        try:
+            with timeouts.fail_after(within), self.usage.request(changes=target != "/status"):
+                # A kept connection may be dead already. So a GET is retried, and a POST never
+                # uses one.
+                while self._idle and method == "GET":
+                    reply = await self._exchange(self._idle.pop(), method, target, body, kept=True)
+                    if reply is not None:
+                        return reply
+                reply = await self._exchange(
+                    await self._connect(), method, target, body, kept=False
+                )
+                assert reply is not None
+                return reply
+        except trio.TooSlowError:
+            raise RqliteError(
+                f"no answer to {method} {target.partition('?')[0]} within {within:g} s"
+            ) from None
+        except (
+            OSError,
+            trio.BrokenResourceError,
+            trio.ClosedResourceError,
+            httptools.HttpParserError,
+            httptools.HttpParserUpgrade,
+        ) as error:
+            raise RqliteError(f"{method} {target.partition('?')[0]}: {error!r}") from error
+
+    async def _connect(self) -> trio.SocketStream:
+        # This does not use open_tcp_stream, because the address needs neither a resolver nor a
+        # choice between IPv4 and IPv6.
+        sock = trio.socket.socket(
+            trio.socket.AF_INET6 if ":" in self._host else trio.socket.AF_INET
+        )
+        try:
+            await sock.connect((self._host, self._port))
+        except BaseException:
+            sock.close()
+            raise
+        return trio.SocketStream(sock)
+
+    async def _exchange(
+        self, stream: trio.SocketStream, method: str, target: str, body: bytes, *, kept: bool
+    ) -> Reply | None:
+        """Send a request on ``stream``, and read the response. Returns None if the stream is a
+        reused connection (``kept``) that was dead before any byte of the response arrived."""
+        head = (
+            f"{method} {target} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\n"
+            f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+            f"Authorization: {authorization(self.password)}\r\n\r\n"
+        )
+        response, begun, reusable = _Response(), False, False
+        try:
+            await stream.send_all(head.encode() + body)
+            while not response.complete:
+                chunk = await stream.receive_some(_CHUNK)
+                if not chunk:
+                    raise trio.BrokenResourceError("rqlited closed the connection")
+                begun = True
+                response.parser.feed_data(chunk)
+                if len(response.body) > _BODY:
+                    raise RqliteError(
+                        f"answer to {method} {target[:60]} is longer than {_BODY} bytes"
+                    )
+        except trio.BrokenResourceError:
+            if kept and not begun:
+                return None
+            raise
+        else:
+            reusable = response.keep_alive
+            return Reply(response.parser.get_status_code(), bytes(response.body))
+        finally:
+            if reusable and len(self._idle) < _IDLE:
+                self._idle.append(stream)
+            else:
+                stream.socket.close()

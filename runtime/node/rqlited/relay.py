@@ -1,0 +1,129 @@
+"""The node's one Raft port, through which all its replicas are reached.
+
+rqlited does not check who connects to it, so it listens only on loopback, and advertises this port
+instead. A relay process accepts the connections, and lets one through to an rqlited only if the
+client has proved that database's TLS identity (:mod:`runtime.node.rqlited.relay_server`). It is a
+process of its own, so that a busy node delays no election, and so that an attacker's bytes are
+parsed where there is no cluster secret.
+
+This module is the node's side. It keeps the listening socket, so connections wait in its backlog
+while a relay that has died is replaced.
+
+See ``specs/design/security.md#the-raft-port``.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import sys
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import structlog
+import trio
+
+from runtime.common.machine.ports import Range
+from runtime.node.rqlited import relay_server
+from runtime.node.rqlited.relay_server import Route
+from runtime.node.rqlited.usage import MEMBERS, Usage
+
+RESTART_INTERVAL: Final = 0.5
+"""The fewest seconds between two starts of the relay, in case it dies at once."""
+
+log = structlog.stdlib.get_logger("node")
+
+
+class Relay:
+    """Runs the relay process, and keeps its routes current.
+
+    Args:
+        listener: The bound socket of the Raft port. :meth:`run` closes it when it ends.
+        backends: The loopback ports at which rqlited processes may listen for Raft. The relay
+            cannot connect to any other.
+    """
+
+    def __init__(self, listener: socket.socket, backends: Range) -> None:
+        self._listener, self._backends = listener, backends
+        self._routes: dict[str, Route] = {}
+        self._usages: dict[str, Usage] = {}
+        self._changed = trio.Event()
+
+    @contextmanager
+    def route(self, name: str, route: Route, usage: Usage) -> Generator[None]:
+        """Within this context, clients that send the TLS server name ``name`` and prove the route's
+        identity reach its port. ``usage`` learns whether they need the process."""
+        self._usages[name] = usage
+        self._routes[name] = route
+        self._changed.set()
+        try:
+            yield
+        finally:
+            del self._routes[name], self._usages[name]
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Keep one relay process running, until cancelled."""
+        with self._listener:
+            while True:
+                began = trio.current_time()
+                try:
+                    because = f"its process exited with status {await self._run_process()}"
+                except OSError as error:
+                    because = f"its process could not be started: {error}"
+                log.warning("Raft relay failed", because=because)
+                await trio.sleep_until(began + RESTART_INTERVAL)
+
+    async def _run_process(self) -> int:
+        """Return the exit status of one process. If the node dies, the process finds its channel
+        closed, and exits."""
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with trio.socket.from_stdlib_socket(ours) as channel:
+            arguments = map(str, (self._listener.fileno(), *self._backends))
+            with theirs:
+                process = await trio.lowlevel.open_process(
+                    [sys.executable, "-I", "-m", relay_server.__name__, *arguments],
+                    stdin=theirs.fileno(),
+                    stdout=subprocess.DEVNULL,
+                    pass_fds=(self._listener.fileno(),),
+                    env={},
+                    # In a session of its own, the process does not get the Ctrl-C that is meant for
+                    # the node.
+                    start_new_session=True,
+                )
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._send_routes, channel)
+                    nursery.start_soon(self._receive_usage, channel)
+                    status = await process.wait()
+                    nursery.cancel_scope.cancel()
+            finally:
+                process.kill()
+                with trio.CancelScope(shield=True):
+                    await process.wait()
+        for usage in self._usages.values():
+            usage.set(MEMBERS, in_use=False)
+            usage.use()  # The process may have forwarded a request without reporting it.
+        return status
+
+    async def _receive_usage(self, channel: trio.socket.SocketType) -> None:
+        """Pass on the relay's reports. That process faces the network, so they may be malformed."""
+        with suppress(OSError):
+            while report := await channel.recv(1024):
+                state, name = report[:1], report[1:].decode(errors="replace")
+                if (usage := self._usages.get(name)) is not None:
+                    usage.set(MEMBERS, in_use=state == relay_server.IN_USE)
+
+    async def _send_routes(self, channel: trio.socket.SocketType) -> None:
+        """Send whatever differs from the routes that this process has, so a new one gets all."""
+        sent: dict[str, Route] = {}
+        with suppress(OSError):  # An error means that the process has exited.
+            while True:
+                self._changed, wanted = trio.Event(), dict(self._routes)
+                for name in sent.keys() | wanted.keys():
+                    if sent.get(name) != wanted.get(name):
+                        await channel.send(json.dumps([name, wanted.get(name)]).encode())
+                sent = wanted
+                await self._changed.wait()

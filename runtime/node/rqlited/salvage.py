@@ -1,0 +1,137 @@
+"""Extracts a SQLite file from a plain rqlite's data directory.
+
+The latest writes may exist only in the Raft log, so a temporary rqlited replays it as a single-node
+cluster and writes a backup. It runs on a copy; the original is never modified."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import httpx
+
+from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.ports import LOOPBACK, free_port
+from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.preparation import (
+    FOREIGN,
+    StartSpec,
+    Timers,
+    arguments,
+    environment,
+)
+
+RAFT_LOG: Final = "raft.db"
+_STARTED_WITHIN_S: Final = 3600.0
+"""Seconds to wait until rqlited has applied its log and leads. For gigabytes this takes minutes."""
+_WRITTEN_WITHIN_S: Final = 3600.0
+_POLL_S: Final = 0.05
+_CRASHED: Final = ("panic:", "fatal error:")
+"""How Go begins the line with the cause. The stack follows it."""
+
+
+class SalvageFailed(Exception):
+    """The database could not be extracted. The message is one line."""
+
+
+@contextmanager
+def stopped(directory: Path) -> Generator[None]:
+    """Lock a data directory, so that no rqlited starts on it during the block. Raises
+    :class:`SalvageFailed` unless the directory belongs to an rqlited 8 that has exited."""
+    log = directory / RAFT_LOG
+    if not log.is_file() or not log.stat().st_size:
+        raise SalvageFailed(f"{directory} is not an rqlite data directory: it has no {RAFT_LOG}")
+    backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
+    if any(directory.joinpath(name).exists() for name in FOREIGN):
+        raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {backup}")
+    with log.open("rb") as held:
+        try:
+            fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise SalvageFailed(f"an rqlited runs on {directory}: stop it, or {backup}") from None
+        yield
+
+
+def replay(binary: Binary, directory: Path, file: Path) -> int:
+    """Write the database of a :func:`stopped` directory to ``file``, and return its bytes. Its log
+    is applied without foreign keys: in such a recovery, rqlited passes over ``-fk``. Raises
+    :class:`SalvageFailed` and OSError."""
+    with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
+        files = Directories(beside).replica("rqlite_copy", 32 * "0")
+        # rqlited makes db.sqlite anew, from its snapshot and its log.
+        shutil.copytree(directory, files.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
+        for copied in files.path.rglob("*"):
+            copied.chmod(0o700)  # The original may be protected against writing.
+        files.temporary.mkdir()
+        ports = free_port(LOOPBACK), free_port(LOOPBACK)
+        spec = StartSpec(files.name, files.incarnation, 1, "alone", *ports)
+        # This file makes rqlited the only member of its group, and commits its whole log.
+        peers = files.rqlite / "raft" / "peers.json"
+        peers.parent.mkdir(exist_ok=True)
+        peers.write_text(json.dumps([{"id": spec.node_id, "address": spec.raft_address}]))
+        return _back_up(binary, spec, files, file)
+
+
+def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -> int:
+    command = arguments(binary, spec, Timers(0.25), files.rqlite, None)
+    with (files.temporary / "log").open("w+b") as log:
+        process = subprocess.Popen(
+            command,
+            stdout=log,
+            stderr=log,
+            env=environment(files.temporary),
+            cwd=files.path,
+        )
+        try:
+            _await(process, spec.http_port, log.name)
+            return _write(spec.http_port, file)
+        except httpx.TransportError as error:
+            raise SalvageFailed(f"rqlited has not written the whole database: {error}") from None
+        finally:
+            process.kill()
+            process.wait()
+
+
+def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
+    deadline = time.monotonic() + _STARTED_WITHIN_S
+    while time.monotonic() < deadline:
+        if process.poll() is not None:
+            lines = Path(log).read_text("utf-8", "replace").strip().split("\n")
+            cause = next((line for line in lines if line.startswith(_CRASHED)), lines[-1])[:300]
+            raise SalvageFailed(f"rqlited does not start on this copy, it may be damaged: {cause}")
+        try:
+            if (
+                httpx.get(
+                    f"http://{LOOPBACK}:{http}/readyz", timeout=1, trust_env=False
+                ).status_code
+                == 200
+            ):
+                return
+        except httpx.TransportError:
+            pass
+        time.sleep(_POLL_S)
+    raise SalvageFailed(f"rqlited was not ready within {_STARTED_WITHIN_S:g} s")
+
+
+def _write(http: int, file: Path) -> int:
+    size = 0
+    with (
+        file.open("xb") as into,
+        httpx.stream(
+            "GET", f"http://{LOOPBACK}:{http}/db/backup", timeout=_WRITTEN_WITHIN_S, trust_env=False
+        ) as response,
+    ):
+        if response.status_code != 200:
+            raise SalvageFailed(f"rqlited rejected the backup: {response.read()[:300]!r}")
+        for piece in response.iter_bytes():
+            into.write(piece)
+            size += len(piece)
+    return size

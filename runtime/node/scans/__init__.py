@@ -1,0 +1,10 @@
+"""Reads many databases on their members, without changing or waking any.
+
+:mod:`runtime.node.migrations` scans to rehearse migrations, and :mod:`runtime.node.fleet` to run a
+query. Each brings its own task, finding and sandbox program.
+
+- :mod:`runtime.common.tasks.scans` says what such a feature has to declare. Start there.
+- ``scanner`` shares the databases among the nodes, and gives their files to sandboxes.
+
+:mod:`runtime.sandbox.scan` has what the programs in those sandboxes share.
+"""

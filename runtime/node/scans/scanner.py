@@ -1,0 +1,528 @@
+"""Scans many databases, without changing or waking any.
+
+The node that got the request shares the databases among their live members. Each member gives a
+sandbox (:mod:`runtime.sandbox.scan`) read-only descriptors of one database after
+the other: of its sealed file if it hibernates, of rqlited's files if this member leads it, or else
+of a file built from history. A database whose member fails goes to its next one.
+
+A scan may outlast any request between nodes. So it is a job, which its requester polls, and
+which ends when nobody does.
+
+See ``specs/design/migrations.md#scans``.
+"""
+
+from __future__ import annotations
+
+import array
+import hashlib
+import socket
+import subprocess
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, Generic, TypeVar, cast
+
+import msgspec
+import structlog
+import trio
+from attrs import define, field
+from msgspec import Struct
+from msgspec.structs import replace
+
+from protocol.ids import DatabaseName, Peer
+from protocol.state.node import NodeState
+from protocol.wire.records import Record, Version
+from runtime.common.confinement.framing import LENGTH, STARTS_S, framed
+from runtime.common.confinement.spawning import spawn
+from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import clock, cores, randomness, threads
+from runtime.common.machine.directories import Directories
+from runtime.common.machine.file_stat import is_sealed
+from runtime.common.sql.messages import decode, encode
+from runtime.common.tasks.scans import F, Program, Report, T
+from runtime.node.history.errors import HistoryError
+from runtime.node.history.handlers import past
+from runtime.node.history.service import Histories
+from runtime.node.network import bounds
+from runtime.node.network.network import Network, PeerRejected, PeerUnreachable
+from runtime.node.rqlited import sealed_files
+from runtime.node.rqlited.http import RqliteError
+from runtime.node.rqlited.running import Run
+
+SANDBOXES: Final = max(1, cores.usable() // 2)
+"""How many sandboxes the jobs of one application share. The other cores are left for clients."""
+_PIECE: Final = bounds.REQUEST_BYTES // 2
+"""The most bytes of an order or of its progress in one request or response between nodes."""
+_ENVELOPE_BYTES: Final = 16 << 10
+"""The room that a sandbox's message has beside its data."""
+_POLL_S: Final = 2.0
+_REQUEST_S: Final = 15.0
+_UNUSED_S: Final = 30.0
+"""A job that nobody polls, and a sandbox without a job, end after this time at the latest."""
+_GRACE_S: Final = 5.0
+"""SQLite notices a deadline only between two instructions, so a sandbox is killed this long after
+its deadline."""
+COMMITTING: Final = "it is committing a large change: try again later"
+"""The error of a task that runs no SQL, if the leader's file cannot be verified for that reason."""
+
+R = TypeVar("R")
+
+log = structlog.stdlib.get_logger("scans")
+
+
+class _Order(Struct, Generic[T]):
+    """A job for one member."""
+
+    app: str
+    task: T
+    databases: dict[str, Version]
+    """By incarnation, the requester's version of each record."""
+    redirects: bool
+    """A follower may name its leader instead of a finding."""
+
+
+class _Poll(Struct):
+    """A request for a job's progress. The first polls also deliver the encoded :class:`_Order` in
+    pieces, which have ``size`` bytes in total."""
+
+    job: str
+    size: int
+    piece: bytes
+
+
+class _Progress(Struct, Generic[F]):
+    """What a job has found since it last reported, by incarnation."""
+
+    findings: dict[str, F] = {}
+    leaders: dict[str, Peer] = {}
+    on_empty: str = ""
+    done: bool = False
+
+
+class _Polled(Struct):
+    """The response to a :class:`_Poll`: the next piece of an encoded :class:`_Progress`, which may
+    be larger than any response between nodes. ``last`` says that the piece completes it."""
+
+    piece: bytes = b""
+    last: bool = False
+
+
+@define(eq=False)
+class _Job(Generic[F]):
+    progress: _Progress[F]
+    order: bytes = b""
+    unsent: bytearray = field(factory=bytearray)
+    """The rest of the encoded progress that is being reported."""
+    complete: trio.Event = field(factory=trio.Event)
+    """The whole order has arrived."""
+    done: trio.Event = field(factory=trio.Event)
+    scope: trio.CancelScope = field(factory=trio.CancelScope)
+
+
+class SandboxEnded(Exception):
+    """The sandbox has crashed, or has not responded in time."""
+
+
+@define(eq=False)
+class ScanSandbox(Generic[T, F]):
+    """A process for one application. Nothing that it sends is trusted beyond that application."""
+
+    program: Program[T, F]
+    process: subprocess.Popen[bytes]
+    channel: trio.SocketStream
+
+    @classmethod
+    async def start(cls, program: Program[T, F], limits: Limits) -> ScanSandbox[T, F]:
+        """Raises OSError."""
+        process, ours = spawn(program.module, msgspec.json.encode(limits).decode())
+        return cls(program, process, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
+
+    async def ready(self) -> None:
+        """Raises OSError."""
+        with trio.move_on_after(STARTS_S), suppress(SandboxEnded):
+            await self._receive(_ENVELOPE_BYTES)
+            return
+        raise OSError(0, "the process that reads the databases did not start")
+
+    async def run(self, message: T | str, files: Sequence[int], task: T) -> F:
+        """Send a task, or the name and the files of a database to do it for. Raises
+        :class:`SandboxEnded`."""
+        limit = self.program.result_bytes(task) + _ENVELOPE_BYTES
+        return await self.request(message, files, task.seconds, self.program.finding, limit)
+
+    async def request(
+        self, message: object, files: Sequence[int], seconds: float, reply: type[R], limit: int
+    ) -> R:
+        with trio.move_on_after(seconds + _GRACE_S):
+            try:
+                await self.channel.send_all(b"".join(framed(encode(message))))
+                if files:
+                    rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
+                    await self.channel.socket.sendmsg([b"f"], [rights])
+                return decode(await self._receive(limit), reply)
+            except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, SandboxEnded):
+                raise SandboxEnded("its SQL has crashed SQLite, or it was killed") from None
+        raise SandboxEnded(f"its SQL takes longer than {seconds:g} s")
+
+    async def _receive(self, limit: int) -> bytes:
+        (size,) = LENGTH.unpack(await self._exactly(LENGTH.size))
+        if size > limit:
+            raise SandboxEnded
+        return await self._exactly(size)
+
+    async def _exactly(self, size: int) -> bytes:
+        data = bytearray()
+        while len(data) < size:
+            if not (more := await self.channel.socket.recv(size - len(data))):
+                raise SandboxEnded
+            data += more
+        return bytes(data)
+
+    async def end(self) -> None:
+        self.channel.socket.close()
+        self.process.kill()
+        with trio.CancelScope(shield=True):
+            await threads.run(self.process.wait)
+
+
+class Scanner(Generic[T, F]):
+    """Both sides of a scan.
+
+    Args:
+        program: The kind of scan.
+        state: The engine's. It is only read.
+        run_of: The rqlited of an incarnation, if it starts or runs.
+        live: The nodes that are live.
+        limits: Those of this node's sessions.
+        tasks: A nursery that outlives all callers.
+        start_sandbox: See :meth:`ScanSandbox.start`.
+    """
+
+    def __init__(
+        self,
+        program: Program[T, F],
+        state: NodeState,
+        directories: Directories,
+        histories: Histories,
+        network: Network,
+        *,
+        run_of: Callable[[str], Run | None],
+        live: Callable[[], set[str]],
+        limits: Limits,
+        tasks: trio.Nursery,
+        start_sandbox: Callable[[Program[T, F], Limits], Awaitable[ScanSandbox[T, F]]],
+    ) -> None:
+        self._program = program
+        self._start_sandbox = partial(start_sandbox, program, limits)
+        self._finding = program.finding
+        self._order_type: type[_Order[T]] = cast("Any", _Order)[program.task]
+        self._progress_type: type[_Progress[F]] = cast("Any", _Progress)[program.finding]
+        self._state, self._directories, self._histories = state, directories, histories
+        self._network, self._run_of, self._live = network, run_of, live
+        self._tasks = tasks
+        self._jobs: dict[tuple[Peer, str], _Job[F]] = {}
+        self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
+            lambda: trio.CapacityLimiter(SANDBOXES)
+        )
+        """The slots for sandboxes, by application and by whether the task runs SQL. So a quick task
+        does not wait for a slow one."""
+        self._idle: dict[str, ScanSandbox[T, F]] = {}
+        """The idle sandbox that is kept for each application."""
+        self._known: dict[str, tuple[tuple[Version, bytes], F]] = {}
+        """The finding about each hibernating database, for a version of its record and a task."""
+        network.serve(program.name, self._serve)
+
+    # The requester.
+
+    async def run(self, records: Iterable[Record], task: T) -> Report[F]:
+        """Do a task for these databases of one application.
+
+        A task that runs no SQL costs nothing for a database that has hibernated since the last
+        such call."""
+        began = clock.monotonic()
+        digest = hashlib.sha256(encode(task)).digest()
+        asked = {record.incarnation: record for record in records}
+        found: dict[str, F] = {}
+        for key, record in asked.items():
+            valid_for, finding = self._known.get(key, (None, None))
+            if finding is not None and valid_for == (record.version, digest) and not task.runs:
+                found[key] = finding
+        report = Report[F]([])
+        await self._share(
+            [record for key, record in asked.items() if key not in found], task, found, report
+        )
+        for key in self._known.keys() - self._state.records.keys():
+            del self._known[key]
+        for key in asked.keys() & self._state.records.keys():
+            record, finding = asked[key], found[key]
+            report.databases.append(replace(finding, database=record.creation.name))
+            is_stable = record.phase == "hibernating" and finding.error != COMMITTING
+            if is_stable and finding.readable and not task.runs:
+                self._known[key] = (record.version, digest), finding
+        report.databases.sort(key=lambda database: database.database)
+        report.seconds = clock.monotonic() - began
+        return report
+
+    async def of_file(self, database: DatabaseName, path: Path, task: T) -> F:
+        """Do a task for a file on this node that is about to become this database."""
+        async with self._slots[database.app, task.runs]:
+            sandbox = None
+            try:
+                sandbox = await self._start_sandbox()
+                await sandbox.ready()
+                await sandbox.run(task, (), task)
+                return await _on(sandbox, f"{database.app}/{database.name}", task, path)
+            except (SandboxEnded, OSError) as error:
+                return self._finding(error=f"it could not be read: {error}")
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    async def request(
+        self, app: str, message: object, seconds: float, reply: type[R], limit: int
+    ) -> R:
+        """Send any other message of the program to a sandbox on this node, which the application's
+        next task can then use. Returns its response, of at most ``limit`` bytes. Raises OSError if
+        no sandbox starts, and :class:`SandboxEnded`."""
+        async with self._slots[app, True]:
+            sandbox = await self._start_sandbox()
+            try:
+                await sandbox.ready()
+                response = await sandbox.request(message, (), seconds, reply, limit)
+                sandbox = self._keep_idle(app, sandbox)
+                return response
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    async def _share(
+        self, records: list[Record], task: T, found: dict[str, F], report: Report[F]
+    ) -> None:
+        """Fill in ``found`` and ``report.on_empty``."""
+        me = self._state.config.peer
+        live = self._live() | {me}
+        # If a database has no live member, this node tries it, because the bucket may still have
+        # its data.
+        untried = {
+            record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
+        }
+
+        async def job(peer: Peer, order: _Order[T]) -> None:
+            try:
+                async for progress in self._follow(peer, order):
+                    found.update(progress.findings)
+                    report.on_empty = report.on_empty or progress.on_empty
+                    leaders.update(progress.leaders)
+            except (PeerUnreachable, PeerRejected, msgspec.MsgspecError) as error:
+                for key in order.databases:
+                    found.setdefault(key, self._finding(error=f"it could not be read: {error}"))
+
+        versions = {record.incarnation: record.version for record in records}
+        leaders: dict[str, Peer] = {}
+        first = True
+        while untried or (first and task.runs):
+            shares: dict[Peer, list[str]] = defaultdict(list) if untried else {me: []}
+            load = Counter[Peer]()
+            for key, peers in untried.items():
+                peer = leader if (leader := leaders.pop(key, "")) in peers else None
+                peer = peer or min(peers, key=load.__getitem__)
+                shares[peer].append(key)
+                load[peer] += 1
+            app = records[0].creation.app if records else ""
+            async with trio.open_nursery() as nursery:
+                for peer, keys in shares.items():
+                    share = {key: versions[key] for key in keys}
+                    nursery.start_soon(job, peer, _Order(app, task, share, first))
+            for peer, keys in shares.items():
+                for key in (incarnation for incarnation in keys if incarnation not in leaders):
+                    untried[key].remove(peer)
+                    finding = found.setdefault(
+                        key, self._finding(error="its member gave no result")
+                    )
+                    if finding.readable or not untried[key]:
+                        del untried[key]
+            first = False
+
+    async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
+        """Start a job, and give its results until it is done."""
+        encoded, job, at = encode(order), randomness.name(), 0
+        received = bytearray()
+        while True:
+            poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
+            at += _PIECE
+            if peer == self._state.config.peer:
+                response = await self._serve(peer, poll)
+            else:
+                response = await self._network.request(peer, self._program.name, poll, _REQUEST_S)
+            polled = msgspec.msgpack.decode(response, type=_Polled)
+            received += polled.piece
+            if not polled.last:
+                continue
+            progress = msgspec.msgpack.decode(received, type=self._progress_type)
+            received = bytearray()
+            yield progress
+            if progress.done:
+                return
+
+    # A member.
+
+    async def _serve(self, sender: Peer, request: bytes) -> bytes:
+        poll = msgspec.msgpack.decode(request, type=_Poll)
+        job = self._jobs.get(key := (sender, poll.job))
+        if not poll.piece and (job is None or not job.complete.is_set()):
+            raise PeerRejected("the scan has ended on that node")
+        if job is None:
+            job = self._jobs[key] = _Job(_Progress[F]())
+            self._tasks.start_soon(self._keep, key, job)
+        job.scope.deadline = trio.current_time() + _UNUSED_S
+        job.order += poll.piece
+        if len(job.order) < poll.size:
+            return encode(_Polled())
+        job.complete.set()
+        if not job.unsent:
+            with trio.move_on_after(_POLL_S):
+                await job.done.wait()
+            job.progress.done = job.done.is_set()
+            job.unsent += encode(job.progress)
+            job.progress.findings.clear()
+            job.progress.leaders.clear()
+        piece = bytes(job.unsent[:_PIECE])
+        del job.unsent[:_PIECE]
+        if job.progress.done and not job.unsent:
+            job.scope.cancel()
+        return encode(_Polled(piece, last=not job.unsent))
+
+    async def _keep(self, key: tuple[Peer, str], job: _Job[F]) -> None:
+        """Run a job, and keep its results until they are fetched or nobody polls."""
+        with job.scope:
+            await job.complete.wait()
+            try:
+                order = msgspec.msgpack.decode(job.order, type=self._order_type)
+                count = min(SANDBOXES, len(order.databases)) if order.task.runs else 1
+                async with trio.open_nursery() as nursery:
+                    for _ in range(max(1, count)):
+                        nursery.start_soon(self._work_in_slot, order, job.progress)
+            except Exception:
+                # A failed scan must not end the node. The requester tries other members.
+                log.exception("scan failed")
+            job.done.set()
+            await trio.sleep_forever()
+        del self._jobs[key]
+
+    async def _work_in_slot(self, order: _Order[T], progress: _Progress[F]) -> None:
+        async with self._slots[order.app, order.task.runs]:
+            await self._work(order, progress)
+
+    async def _work(self, order: _Order[T], progress: _Progress[F]) -> None:
+        """Take databases from the order, until it has none left."""
+        while True:
+            sandbox, key = self._idle.pop(order.app, None), ""
+            used = sandbox is not None
+            try:
+                if sandbox is None:
+                    sandbox = await self._start_sandbox()
+                    await sandbox.ready()
+                empty = await sandbox.run(order.task, (), order.task)
+                progress.on_empty = empty.error
+                while order.databases:
+                    key, version = order.databases.popitem()
+                    await self._read(sandbox, key, version, order, progress)
+                sandbox = self._keep_idle(order.app, sandbox)
+            except (SandboxEnded, OSError) as error:
+                if key:
+                    progress.findings[key] = self._finding(error=str(error))
+                elif not used:
+                    progress.on_empty = str(error) if isinstance(error, SandboxEnded) else ""
+                    failure = self._finding(error=f"it could not be read: {error}")
+                    progress.findings |= dict.fromkeys(order.databases, failure)
+                    order.databases.clear()
+                    return
+            else:
+                return
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    def _keep_idle(self, app: str, sandbox: ScanSandbox[T, F]) -> ScanSandbox[T, F] | None:
+        """Keep a sandbox for the application's next job. If another one is kept already, return
+        this one, which the caller must end."""
+        if app in self._idle:
+            return sandbox
+        self._idle[app] = sandbox
+        self._tasks.start_soon(self._end_if_unused, app, sandbox)
+        return None
+
+    async def _end_if_unused(self, app: str, sandbox: ScanSandbox[T, F]) -> None:
+        try:
+            await trio.sleep(_UNUSED_S)
+        finally:
+            if self._idle.get(app) is sandbox:
+                await self._idle.pop(app).end()
+
+    async def _read(
+        self,
+        sandbox: ScanSandbox[T, F],
+        key: str,
+        version: Version,
+        order: _Order[T],
+        progress: _Progress[F],
+    ) -> None:
+        """Add the finding for one database to ``progress``, or its leader. Raises
+        :class:`SandboxEnded`."""
+        record, run = self._state.records.get(key), self._run_of(key)
+        if record is None or record.creation.app != order.app or record.version < version:
+            progress.findings[key] = self._finding(error="its member is not up to date: try again")
+            return
+        on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
+        files = self._directories.replica(record.creation.internal, key)
+        finding = self._finding()
+        with suppress(OSError, RqliteError):
+            if run is not None and run.ready and run.leader == run.spec.node_id:
+                wal = run.wal_state
+                try:
+                    await run.verify()
+                except RqliteError:
+                    # rqlited reports no status while it applies an entry. A quick task must not
+                    # fall back on history then, which would copy a large database for each poll.
+                    if order.task.runs or not run.is_serving or run.wal_state == wal:
+                        raise
+                    finding = self._finding(readable=True, error=COMMITTING)
+                else:
+                    finding = await on(files.database, files.wal, files.wal_index)
+            elif run is not None and run.leader and order.redirects:
+                for member in record.members:
+                    if record.node_id(member) == run.leader and member.peer in self._live():
+                        progress.leaders[key] = member.peer
+                        return
+            elif record.seal is not None:
+                kept = await threads.run(sealed_files.load, files)
+                if kept is not None and kept.seal == record.seal:
+                    finding = await on(files.database)
+                    finding = (
+                        finding if is_sealed(str(files.database), kept.stamp) else self._finding()
+                    )
+        if not finding.readable:
+            path = self._directories.data_dir / past.DIRECTORY / f"{key}.{randomness.name()}"
+            try:
+                await self._histories.materialize_present(record, path, wake=self._program.wakes)
+                finding = await on(path)
+            except (HistoryError, OSError) as error:
+                finding = self._finding(error=f"it could not be read: {error}")
+            finally:
+                with trio.CancelScope(shield=True), suppress(OSError):
+                    await threads.run(path.unlink)
+        progress.findings[key] = finding
+
+
+async def _on(sandbox: ScanSandbox[T, F], database: str, task: T, *paths: Path) -> F:
+    """Open a database's files, and have the sandbox do its task on them. Raises OSError and
+    :class:`SandboxEnded`."""
+    with ExitStack() as opened:
+        files = await threads.run(_open, paths, opened)
+        return await sandbox.run(database, files, task)
+
+
+def _open(paths: Iterable[Path], opened: ExitStack) -> list[int]:
+    return [opened.enter_context(path.open("rb")).fileno() for path in paths]

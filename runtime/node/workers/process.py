@@ -1,0 +1,194 @@
+"""Starts the process of one worker, and makes sure that it ends.
+
+The process inherits its sockets and nothing else.
+"""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import structlog
+import trio
+from attrs import define, field
+
+from protocol.workers import SealedAck
+from runtime.common.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
+from runtime.common.machine import timeouts
+from runtime.common.machine.loading import same_release
+from runtime.common.machine.sockets import PromptStream
+
+QUEUE: Final = 10_000
+"""How many frames may wait for one worker."""
+LEASE_PERIOD_S: Final = 1.0
+STARTUP_S: Final = 30.0
+"""A worker that does not serve after this time is killed."""
+UNRESPONSIVE_S: Final = 10.0
+"""A serving worker that has not answered a lease for this time is killed."""
+REVOKE_S: Final = 5.0
+"""A worker that has not closed a sealed replica after this time is killed, because the start of the
+database waits for it. A burst of requests delays a worker for seconds, and the kill would cut off
+all its clients. Unless the node lags, it still comes before the default ``wake_timeout``."""
+KILL_MARGIN_S: Final = 1.0
+"""How long a worker has to end after its own drain."""
+
+log = structlog.stdlib.get_logger("gateway")
+
+
+@define(eq=False)
+class WorkerProcess:
+    """One worker and its channel."""
+
+    number: int
+    process: trio.Process
+    stream: PromptStream
+    outgoing: trio.MemorySendChannel[bytes]
+    pending: trio.MemoryReceiveChannel[bytes]
+    last_seen: float
+    """When the worker last sent a frame, by :func:`timeouts.now`."""
+    joined: bool = False
+    """Whether the worker has reported that it serves."""
+    closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
+    """Incarnation → the generation that closed its sealed replica, and when. The entry stays until
+    no reader is left."""
+
+    def send(self, data: bytes) -> None:
+        """Queue a packed frame. A worker that does not read its channel is killed."""
+        try:
+            self.outgoing.send_nowait(data)
+        except trio.WouldBlock:
+            self.kill("it does not read its channel")
+        except trio.BrokenResourceError:
+            pass  # it is about to end: WorkerLeft follows
+
+    def kill(self, because: str) -> None:
+        log.warning("gateway worker killed", worker=self.number, because=because)
+        self.process.kill()
+
+    def expect_closed(self, replica: SealedReplica) -> None:
+        """If this closes a sealed replica, the worker has to answer soon with a SealedAck."""
+        if replica.incarnation and not replica.open:
+            self.closing[replica.incarnation] = (replica.generation, timeouts.now())
+
+    def note_closed(self, ack: SealedAck) -> None:
+        generation, _ = self.closing.get(ack.incarnation, (ack.generation + 1, 0.0))
+        if not ack.in_flight and generation <= ack.generation:
+            del self.closing[ack.incarnation]
+
+    async def write(self) -> None:
+        """Write frames to the worker, always all queued ones at once. A loop iteration of a busy
+        node takes 0.1 s, so frames that were written one by one would be seconds late."""
+        try:
+            async for first in self.pending:
+                more = self.pending.statistics().current_buffer_used
+                rest = [self.pending.receive_nowait() for _ in range(more)]
+                await self.stream.send_all(b"".join([first, *rest]))
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            self.process.kill()
+
+    async def read(self, on_frame: Callable[[Any], None]) -> None:
+        """Pass each frame to ``on_frame`` until the channel ends, then make sure that the process
+        does."""
+        reader = FrameReader()
+        try:
+            while data := await self.stream.receive_some():
+                for frame in reader.feed(data):
+                    on_frame(frame)
+            because = "it closed its channel"
+        except ChannelBroken as error:
+            because = f"its channel is broken: {error}"
+        except trio.BrokenResourceError:
+            because = "its channel is broken"
+        # A worker that ends by itself also closes the channel, a moment before it can be reaped.
+        with trio.move_on_after(KILL_MARGIN_S):
+            await self.process.wait()
+        if self.process.returncode is None:
+            self.kill(because)
+
+    async def lease(self, lease_s: float, frame: Callable[[], Lease]) -> None:
+        """Renew the worker's lease. Kill it if it is unresponsive, or does not close a sealed
+        replica. Time that this node has lost itself does not count against the worker."""
+        while True:
+            self.send(pack(frame()))
+            await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
+            now = timeouts.now()
+            idle_s = now - self.last_seen
+            if idle_s > (UNRESPONSIVE_S if self.joined else STARTUP_S):
+                self.kill(f"unresponsive for {idle_s:.1f} s")
+            if any(now - since > REVOKE_S for _, since in self.closing.values()):
+                self.kill("a start waits for its readers")
+
+    async def kill_when_late(self, stopping: trio.Event, drain_s: float) -> None:
+        """Kill the worker if it still runs ``drain_s`` seconds, and a margin, after ``stopping`` is
+        set."""
+        await stopping.wait()
+        await trio.sleep(drain_s + KILL_MARGIN_S)
+        self.process.kill()
+
+
+@define(eq=False)
+class Restart:
+    """A restart of all workers."""
+
+    ended: trio.Event = field(factory=trio.Event)
+    because: str = "the gateway was stopped meanwhile"
+    """Why not all workers were replaced."""
+
+
+@define(eq=False)
+class Slot:
+    """The slot of one worker, which is restarted whenever it exits, until another slot takes
+    over."""
+
+    worker: WorkerProcess | None = None
+    started: trio.Event = field(factory=trio.Event)
+    """Set once the slot's first worker serves, or has ended."""
+    left: trio.Event = field(factory=trio.Event)
+    scope: trio.CancelScope = field(factory=trio.CancelScope)
+
+
+async def start(
+    number: int, sockets: Mapping[str, socket.socket], stderr: int | None
+) -> WorkerProcess:
+    """Start the process of a worker.
+
+    It inherits ``sockets``, each under the name of its option, and ``stderr`` (None: ours), and
+    nothing else. It has a session of its own, so that Ctrl-C only reaches the node."""
+    ours, theirs = socket.socketpair()
+    try:
+        given = {"channel": theirs, **sockets}
+        fds = [sock.fileno() for sock in given.values()]
+        command = [sys.executable, "-m", "runtime.gateway.worker"]
+        for name, fd in zip(given, fds, strict=True):
+            command += [f"--{name}", str(fd)]
+        process = await trio.lowlevel.open_process(
+            command,
+            stdin=subprocess.DEVNULL,
+            stderr=stderr,
+            pass_fds=fds,
+            start_new_session=True,
+            env=same_release(),
+        )
+    except BaseException:
+        ours.close()
+        raise
+    finally:
+        theirs.close()
+    ours.setblocking(False)
+    outgoing, pending = trio.open_memory_channel[bytes](QUEUE)
+    stream = PromptStream(trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
+    return WorkerProcess(number, process, stream, outgoing, pending, timeouts.now())
+
+
+async def reap(process: trio.Process, deadline_s: float) -> None:
+    """Send SIGTERM, and SIGKILL after the deadline. Returns when the process has ended and was
+    waited for."""
+    if process.returncode is None:
+        process.terminate()
+        with trio.move_on_after(deadline_s):
+            await process.wait()
+        process.kill()
+        await process.wait()

@@ -1,0 +1,96 @@
+"""Makes the workers' share of the settings, when the node starts.
+
+The keys that verify JSON Web Tokens are read then. A secret that other users of the machine could
+read is rejected. So is a key that does not fit its algorithm. Each error is one line with the file
+and the cause (R61).
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from typing import Final
+
+from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine.quota import SLACK
+from runtime.common.pages.snapshot_files import largest_incremental
+from runtime.common.settings.load import JwtIssuer, Settings
+from runtime.common.trust.credentials import Issuer
+from runtime.common.trust.tokens import BadKey, verification_key
+from runtime.node.workers.bind import GatewayFailed
+
+DRAIN: Final = 1.5
+"""Seconds that requests in flight have after SIGTERM."""
+
+
+def worker_config(settings: Settings) -> WorkerConfig:
+    """The workers' share of the settings. Raises
+    :class:`runtime.node.workers.bind.GatewayFailed`."""
+    gateway, limit = settings.gateway, settings.database.max_size
+    return WorkerConfig(
+        keys={key.sha256: key.application for key in settings.security.api_keys},
+        scopes={key.sha256: key.scope for key in settings.security.api_keys},
+        issuers=tuple(read(issuer) for issuer in settings.security.jwt),
+        requests_per_second=gateway.max_requests_per_second,
+        concurrent_requests=gateway.max_concurrent_requests,
+        cold_reads=True,
+        writes_create=settings.database.create == "write",
+        query_timeout_s=gateway.query_timeout,
+        transaction_timeout_s=gateway.transaction_timeout,
+        migration_timeout_s=gateway.migration_timeout,
+        statements=gateway.max_statements,
+        transfer_timeout_s=gateway.transfer_timeout,
+        import_bytes=limit,
+        idempotency_ttl_s=gateway.idempotency_ttl,
+        in_flight=gateway.max_in_flight,
+        body_bytes=gateway.max_body,
+        sql_bytes=gateway.max_sql,
+        rows=gateway.max_rows,
+        result_bytes=gateway.max_result,
+        # Twice the reserve is kept free, so that the workers never make the node short of disk
+        # space.
+        keep_free=2 * settings.node.disk_reserve,
+        largest_incremental=largest_incremental(settings.rqlite.max_memory),
+        session_bytes=gateway.max_session_memory,
+        # Allow a little more than the limit, so that the database is detected as full and deletes
+        # still have room.
+        database_bytes=limit + min(SLACK, limit // 8) * 2,
+        client_connections=gateway.max_connections,
+        origins=gateway.cors_origins,
+        domain=gateway.domain,
+        access=settings.logging.access,
+        slow_query_s=settings.logging.slow_query,
+        drain_s=DRAIN,
+        log_level=settings.logging.level,
+        log_console=settings.logging.format == "console",
+    )
+
+
+def read(issuer: JwtIssuer) -> Issuer:
+    """The issuer with its key. Raises :class:`runtime.node.workers.bind.GatewayFailed`."""
+    path = issuer.key_file
+    try:
+        with path.open("rb") as file:
+            mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
+            data = file.read(64 * 1024)
+    except OSError as error:
+        raise GatewayFailed(f"security.jwt: {path} cannot be read: {error.strerror}") from None
+    if issuer.algorithm == "HS256":
+        if mode & 0o077:
+            raise GatewayFailed(
+                f"security.jwt: {path} holds a secret, and others may read it: chmod 600 {path}"
+            )
+        data = data.strip()
+    try:
+        verification_key(issuer.algorithm, data)
+    except BadKey as error:
+        raise GatewayFailed(f"security.jwt: {path}: {error}") from None
+    return Issuer(
+        issuer.algorithm,
+        data,
+        issuer.audience,
+        issuer.application_claim,
+        issuer.scope_claim,
+        issuer.database_claim,
+        issuer.require_database_claim,
+    )

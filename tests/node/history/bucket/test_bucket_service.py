@@ -1,0 +1,203 @@
+"""The background tasks of one node, with a bucket in a directory and a clock that tests advance."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from protocol.effects import Upload
+from protocol.wire.records import Position
+from runtime.common.machine import clock, threads
+from runtime.common.trust.credentials import Credentials
+from runtime.node.history.bucket import service
+from runtime.node.history.bucket.catalog import Catalog, Profile
+from runtime.node.history.bucket.encryption import Secret
+from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.prefix import Entry, Prefix
+from runtime.node.history.bucket.rotation import SecretRotation
+from runtime.node.history.bucket.service import Bucket, Schedule
+from runtime.node.history.bucket.witness import Witness
+from runtime.node.history.segment import write_entries
+from tests.node.history.places import ID, Cluster, cluster, write
+from tests.node.services.local_node import lone_node
+
+__all__ = ["cluster"]
+
+NODE = "c"
+STORE = "store"
+SECRET = Secret(b"a" * 32)
+HOUR_S = 3600.0
+DAY_S = 24 * HOUR_S
+
+
+@pytest.fixture(autouse=True)
+def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run blocking calls in the event loop, because the clock would jump while a thread works."""
+
+    async def call(work: Callable[..., object], *arguments: object, **_options: object) -> object:
+        await trio.lowlevel.checkpoint()
+        return work(*arguments)
+
+    monkeypatch.setattr(threads, "run", call)
+    monkeypatch.setattr(threads, "check_cancelled", lambda: None)
+
+
+def objects(directory: str) -> Objects:
+    return Objects(directory, "c" * 32, SECRET)
+
+
+def start(
+    cluster: Cluster,
+    directory: str,
+    tasks: trio.Nursery,
+    evidence: list[str],
+    secret: Secret = SECRET,
+    peer: str = NODE,
+) -> Bucket:
+    """Run the service of a node that coordinates nothing, by default of one that has no replica. It
+    reports a rollback to ``evidence``."""
+    place = cluster.places[peer]
+    state = place.engine.state
+    state.syncing = False
+    if not state.replicas:
+        state.records.clear()
+    node = SimpleNamespace(state=state, live=lambda: {peer}, coordinates=lambda _: False)
+    bucket = Bucket(
+        objects(directory).with_secret(secret),
+        Schedule(lag=10, keep=DAY_S, test_every=0),
+        cast("Any", node),
+        place.histories,
+        cluster.directory / service.DIRECTORY,
+        applying=dict,
+        spare=lambda: 1 << 30,
+        witness=Witness(cluster.directory, STORE),
+        rolled_back=evidence.append,
+        profile=lambda: Profile(Credentials("c" * 32, b"key", ()), (), 0),
+        tasks=tasks,
+    )
+    tasks.start_soon(bucket.run)
+    return bucket
+
+
+@pytest.mark.parametrize("ablated", [False, True], ids=["with the rule", "ablation"])
+async def test_P71_witness_keeps_a_rolled_back_node_from_writing_to_the_bucket(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    ablated: bool,
+) -> None:
+    if ablated:
+        monkeypatch.setattr(Witness, "evidence", lambda *_: "")
+    # The bucket has an upload of which the node's directory knows nothing.
+    Prefix(objects(directory)).append(NODE, Entry(catalog=Catalog(counts={STORE: 1})), 1)
+    before = {*await trio.Path(directory).rglob("*")}
+    evidence: list[str] = []
+    start(cluster, directory, nursery, evidence)
+    await trio.sleep(60)
+    has_written = {*await trio.Path(directory).rglob("*")} != before
+    assert has_written == ablated
+    assert bool(evidence) != ablated
+
+
+@pytest.mark.slow
+async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Both the journal's compaction and the expiry of a dropped database fail."""
+    prefix = Prefix(objects(directory))
+    prefix.update(Catalog(dropped={"s1-9-ff": clock.now()}))
+    bucket = start(cluster, directory, nursery, [])
+    await trio.sleep(60)
+    assert bucket.problems() == []
+
+    away = await trio.Path(directory).rename(f"{directory}.away")
+    monkeypatch.setattr(clock, "earliest", lambda: clock.now() + 2 * DAY_S)
+    await trio.sleep(HOUR_S)
+    assert [problem.summary for problem in bucket.problems()] == ["The bucket is not maintained"]
+
+    await away.rename(directory)
+    await trio.sleep(35)
+    assert bucket.problems() == []
+    assert prefix.update(Catalog()).dropped == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("for_journal", [False, True], ids=["after a stop", "for the journal"])
+async def test_expired_writes_that_a_member_uploads_after_their_checkpoint_do_not_stay(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    for_journal: bool,
+) -> None:
+    """The coordinator has left only a checkpoint in the bucket, and has no reason to list it again.
+    The segment of the other member ends later, with an entry that is no write."""
+    monkeypatch.setattr(service, "_SWEEP_S", 30.0)
+    prefix = Prefix(objects(directory))
+    coordinator, late = cluster.places["a"], cluster.places["b"]
+    coordinator.archive(1, 9)
+    base = coordinator.own.compact(Position(1, 9), 0, lambda: None)
+    assert base is not None
+    prefix.put(ID, base, coordinator.own.file(base))
+    late.archive()
+    write_entries(late.own.path, ID, 1, 1, 10, map(write, range(2, 10)))
+    bucket = start(cluster, directory, nursery, [], peer="b")
+    await bucket.opened.wait()
+
+    def kinds() -> list[str]:
+        return sorted(segment.kind for segment in prefix.listing(ID) if not segment.empty)
+
+    if for_journal:
+        bucket._require(ID, Position(1, 10))
+        await trio.sleep(0.1)
+    else:
+        await bucket.upload(Upload("shop_users", ID, Position(1, 10)))
+    assert kinds() == ["checkpoint", "writes"]
+    await late.histories.retention.sweep()
+    await trio.sleep(60)
+    assert kinds() == ["checkpoint"]
+
+
+@pytest.mark.slow
+async def test_rotation_rewrites_objects_of_0_3_0_and_does_not_end_while_one_is_unreadable(
+    cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    old = objects(directory)
+    Prefix(old).update(Catalog())
+    name = f"{old.cluster}/db/s1-9-ff/segment~0123456789abcdef"
+    file = trio.Path(directory, name)
+    await file.parent.mkdir(parents=True)
+    await file.write_bytes(b"".join(SECRET.encrypt(name, [b"rows"])))
+    foreign = old.with_secret(Secret(b"x" * 32)).put("db/s1-9-ff/foreign", [])
+
+    new = Secret(b"b" * 32)
+    bucket = start(cluster, directory, nursery, [], Secret(new.key, SECRET.keys))
+    node = lone_node(cluster.directory)
+    node.state.syncing = False
+    rotation = SecretRotation(node, bucket)
+    nursery.start_soon(rotation.run)
+    await trio.sleep(HOUR_S)
+    (problem,) = rotation.problems()
+    assert "1 objects cannot be rewritten" in problem.summary
+    assert foreign in problem.summary
+
+    old.delete([foreign])
+    await trio.sleep(HOUR_S)
+    assert rotation.problems()[0].summary == "No object of the backup needs an older key"
+    assert [old.with_secret(new).read(stored) for stored in old.list("db")] == [b"rows"]
+    requests = bucket.objects.requests.total()
+    await trio.sleep(HOUR_S)
+    # Only the journal is still listed, every five minutes.
+    assert bucket.objects.requests.total() - requests <= 12
