@@ -45,11 +45,12 @@ unexport PYTHONDONTWRITEBYTECODE
 .DELETE_ON_ERROR:
 .PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
-help: ## This list
-	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
-	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, check, test-slow, test-real, fuzz, bench: passed on."
+help:
+	@sed -n -e 's/^##@ /\n/p' -e 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 26
+	@echo
+	@echo "ARGS is passed on to the tests and the benchmarks, as in: make test ARGS='-k wake'"
 
-# ------------------------------------------------------------------------------------------------------- what users do
+##@ First steps
 
 run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
 	@$(PY) -m runtime.cli.demo
@@ -57,8 +58,6 @@ run: install ## Start three nodes on fresh ports and data and walk through a dat
 test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
 	$(COMPUTE) --tier quick $(ARGS)
 	$(PY) -m pytest tests/test_smoke.py
-
-# -------------------------------------------------------------------------------------------------- what developers do
 
 # Runs the chosen tests of the kind $(1) with the command $(2). pytest exits with 5 if they have no test of its tiers.
 CHECK = set -e; tests=$$($(PY) configs/tools/changed_tests.py $(BASE) $(1)); \
@@ -69,38 +68,13 @@ check: dev lint ## Lint, and the tests that import what has changed on this bran
 	@$(call CHECK,compute,$(COMPUTE) --tier quick --tier slow)
 	@$(call CHECK,real,$(REAL) --tier smoke --tier real -m "not tools")
 
-test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
-	$(COMPUTE) --tier slow $(ARGS)
+format: $(VENV)/.dev ## Format code and pages
+	$(PY) -m ruff format
+	$(PY) -m ruff check --fix
+	$(PY) -m ruff format --quiet
+	$(MDFORMAT) $(PAGES)
 
-# conda-forge builds its Python for an old C library, so it lacks some functions of the system's.
-NEWEST := $(VENV)/newest
-newest-python: $(UV)
-	@[ -x $(NEWEST)/conda/bin/python ] || micromamba create --quiet --yes --prefix $(abspath $(NEWEST))/conda --channel conda-forge python=3.13
-	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
-
-# These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
-# One of these few files takes most of the time, so the processes share its tests.
-FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py
-
-test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
-	$(NEWEST)/venv/bin/python $(BY_TEST) tests/test_smoke.py $(FRAMEWORKS) -k "not pytest_fixtures"
-
-test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
-	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) $(BY_TEST) $(FRAMEWORKS)
-
-test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
-	$(REAL) --tier real $(ARGS)
-
-durations: $(VENV)/.dev ## After .ci/run: refresh tests/durations.json, by which the longest files of real tests start first
-	$(PY) -m tests.durations durations.tsv
-
-long: dev test-tools django-tests ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 110 minutes on a slow machine)
-	$(COMPUTE) --tier long-slow --timeout 1200
-	$(MAKE) seeds SEEDS=500
-	$(REAL) --tier long-real --timeout 1200 -m "not alone"
-	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
-	$(MAKE) sick
-	$(MAKE) chaos
+##@ The other checks of CI
 
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint-pages lint-code
@@ -120,29 +94,35 @@ lint-code:
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright
 
-format: $(VENV)/.dev ## Format code and pages
-	$(PY) -m ruff format
-	$(PY) -m ruff check --fix
-	$(PY) -m ruff format --quiet
-	$(MDFORMAT) $(PAGES)
+test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
+	$(COMPUTE) --tier slow $(ARGS)
 
-pages: $(VENV)/.run ## Regenerate the generated pages in specs/
-	$(PY) -m protocol.report.describe
-	$(PY) -m runtime.common.settings --markdown
-	$(PY) specs/commands.py
-	$(PY) specs/shown.py
+test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
+	$(REAL) --tier real $(ARGS)
 
-client: $(VENV)/.dev ## Regenerate the blocking Python client, and the command's table of operations
-	$(PY) configs/tools/generate_client.py
+# conda-forge builds its Python for an old C library, so it lacks some functions of the system's.
+NEWEST := $(VENV)/newest
+newest-python: $(UV)
+	@[ -x $(NEWEST)/conda/bin/python ] || micromamba create --quiet --yes --prefix $(abspath $(NEWEST))/conda --channel conda-forge python=3.13
+	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
 
-docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
-	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
+# These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
+# One of these few files takes most of the time, so the processes share its tests.
+FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py
 
-console-libraries: $(VENV)/.dev ## Rebuild runtime/console/vendor from configs/console/package-lock.json
-	@configs/console/build.sh $(VENV) runtime/console/vendor
+test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
+	$(NEWEST)/venv/bin/python $(BY_TEST) tests/test_smoke.py $(FRAMEWORKS) -k "not pytest_fixtures"
 
-screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
-	$(PY) -m tests.console.screenshot
+test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
+	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) $(BY_TEST) $(FRAMEWORKS)
+
+##@ Longer checks that only compute
+
+seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
+
+lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+	$(PY) -m tests.simulation search --lives $(LIVES) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
@@ -153,11 +133,15 @@ fuzz-parsers: dev ## Ten minutes of atheris for each parser of outside input (AR
 mutants: $(VENV)/.mutants ## Put random mistakes into a copy of the runtime, and print those that no test notices (SAMPLE=200 SEED=1 JOBS=2)
 	$(PY) configs/tools/mutants.py --sample $(SAMPLE) --seed $(SEED) --jobs $(JOBS) $(ARGS)
 
-seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
-	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
+##@ Real nodes under faults and load (most need root)
 
-lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
-	$(PY) -m tests.simulation search --lives $(LIVES) --first $(FIRST) --jobs $(JOBS) $(ARGS)
+long: dev test-tools django-tests ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 110 minutes on a slow machine)
+	$(COMPUTE) --tier long-slow --timeout 1200
+	$(MAKE) seeds SEEDS=500
+	$(REAL) --tier long-real --timeout 1200 -m "not alone"
+	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
+	$(MAKE) sick
+	$(MAKE) chaos
 
 chaos: dev disk-tools ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
@@ -178,14 +162,39 @@ bench: install ## Benchmark against plain rqlited, and the simulator's speed (AR
 	@$(PY) -m tests.bench lifecycle $(ARGS)
 	@$(PY) -m sim bench $(ARGS)
 
+##@ Generated files
+
+pages: $(VENV)/.run ## Regenerate the generated pages in specs/
+	$(PY) -m protocol.report.describe
+	$(PY) -m runtime.common.settings --markdown
+	$(PY) specs/commands.py
+	$(PY) specs/shown.py
+
+client: $(VENV)/.dev ## Regenerate the blocking Python client, and the command's table of operations
+	$(PY) configs/tools/generate_client.py
+
+docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
+	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
+
+console-libraries: $(VENV)/.dev ## Rebuild runtime/console/vendor from configs/console/package-lock.json
+	@configs/console/build.sh $(VENV) runtime/console/vendor
+
+screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
+	$(PY) -m tests.console.screenshot
+
+durations: $(VENV)/.dev ## After .ci/run: refresh tests/durations.json, by which the longest files of real tests start first
+	$(PY) -m tests.durations durations.tsv
+
+lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with the newest versions)
+	@$(LOCK)/lock.sh $(UV)
+
+##@ Building and cleaning
+
 dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distributions
 	rm -rf dist
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir dist runtime/client
 	$(PY) configs/install/wheels.py dist
-
-lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with the newest versions)
-	@$(LOCK)/lock.sh $(UV)
 
 clean: ## Remove what tests, tools and demos left
 	rm -rf .pytest_cache .ruff_cache .hypothesis .import_linter_cache dist

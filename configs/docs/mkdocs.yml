@@ -103,3 +103,11 @@ nav:
       - State machines: design/state-machines.md
       - design/simulator.md
       - design/invariants.md
+  - Contributing:
+      - contributing/tests.md
+      - contributing/operations.md
+      - contributing/formats.md
+      - contributing/client.md
+      - contributing/sqlite.md
+      - contributing/benchmarks.md
+      - contributing/documentation.md

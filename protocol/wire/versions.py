@@ -1,8 +1,8 @@
 """Protocol versions: one number for all formats that nodes exchange or store.
 
 A release reads and writes the versions from :data:`OLDEST` to :data:`NEWEST`. A cluster uses one of
-them, the *active* one, which :mod:`protocol.cluster.upgrade` raises. CONTRIBUTING.md says how to
-change a format.
+them, the *active* one, which :mod:`protocol.cluster.upgrade` raises.
+``specs/contributing/formats.md`` says how to change a format.
 """
 
 from __future__ import annotations

@@ -12,9 +12,12 @@ from typing import Final
 from attrs import frozen
 
 ROOT: Final = Path(__file__).resolve().parents[2]
+_NOT_RUN: Final = frozenset({"node_modules", "contributing"})
+"""The blocks of the contributors' pages start test suites, or quote the source.
+``test_documents.py`` checks that what they name exists."""
 PAGES: Final = [
     ROOT / "README.md",
-    *sorted(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
+    *sorted(page for page in (ROOT / "specs").rglob("*.md") if _NOT_RUN.isdisjoint(page.parts)),
 ]
 
 EXAMPLES: Final = {

@@ -345,7 +345,7 @@ def test_http_reference_lists_every_management_operation() -> None:
 
 
 def test_code_in_the_guide_for_contributors_is_quoted_from_the_files_that_it_names() -> None:
-    page = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
+    page = (ROOT / "specs/contributing/operations.md").read_text("utf-8")
     excerpts = re.findall(r"^```python\n# (\S+)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     assert excerpts
     for file, excerpt in excerpts:

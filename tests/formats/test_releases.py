@@ -21,7 +21,7 @@ from tests.formats.directory import APP, BOOKMARK, ROWS, SELECT
 from torpor import AsyncClient
 
 HOW = (
-    "see 'Changing a format' in CONTRIBUTING.md. Only while that release is unreleased: "
+    "see specs/contributing/formats.md. Only while that release is unreleased: "
     "python -m tests.formats"
 )
 FOLDERS = {path.name: path for path in releases()}
