@@ -90,6 +90,7 @@ lint-code:
 	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.common.settings --markdown --check
 	$(PY) configs/tools/terms.py
+	$(PY) configs/tools/assignments.py protocol runtime sim
 
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright

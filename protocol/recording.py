@@ -226,7 +226,8 @@ def _frames(data: bytes) -> tuple[list[bytes], int]:
     found: list[bytes] = []
     # After a power failure the file may have its full length, but zeros in place of its last bytes.
     written = len(data.rstrip(b"\0"))
-    chain, at = b"", len(MAGIC)
+    chain = b""
+    at = len(MAGIC)
     while len(data) - at >= _HEAD:
         length = int.from_bytes(data[at : at + 4], "big")
         if length ^ int.from_bytes(data[at + 4 : at + 8], "big") != 0xFFFFFFFF:

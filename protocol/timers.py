@@ -76,7 +76,8 @@ class Timers:
         """Remove and return the next timer that is due at ``now``, or return None. A timeout is
         due only after ``stretch`` times its length. That factor applies now and not when it was
         set, because a lag may begin or end during the wait."""
-        heap, due = self._heap, self._due
+        heap = self._heap
+        due = self._due
         while heap and heap[0][0] <= now:
             at, order, name = heapq.heappop(heap)
             if due.get(name) != (at, order):

@@ -123,7 +123,8 @@ def best(seed: int) -> dict[str, Measured]:
 
 def as_json(found: dict[str, Measured]) -> dict[str, Any]:
     """Return the result in the JSON format that all benchmarks share."""
-    first, second = found["clusters"], found["alone"]
+    first = found["clusters"]
+    second = found["alone"]
     return {
         "bench": "sim",
         "figures": {
@@ -150,7 +151,8 @@ def as_json(found: dict[str, Measured]) -> dict[str, Any]:
 
 
 def lines(found: dict[str, Measured]) -> list[str]:
-    first, second = found["clusters"], found["alone"]
+    first = found["clusters"]
+    second = found["alone"]
     return [
         (
             f"{first.events_per_s:,} events/s on one core (accepted: ≥ {ACCEPTED:,}), with "

@@ -80,7 +80,8 @@ class Cpu:
     @property
     def _share(self) -> float:
         """The fraction of a core that each busy process gets, after the idle load of rqlited."""
-        busy, awake = len(self._busy), len(self._databases)
+        busy = len(self._busy)
+        awake = len(self._databases)
         left = self.cores - awake * timings.IDLE_SHARE
         return min(1.0, max(left / busy, self.cores / (busy + awake)))
 

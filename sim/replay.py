@@ -97,7 +97,8 @@ class Replay:
     def _begin(self, path: Path, segment: Segment) -> None:
         """Load a segment's checkpoint. If the segment continues the previous one, the checkpoint
         must equal the state that the replay has reached. Raises Diverged if it does not."""
-        before, header = self._last, segment.header
+        before = self._last
+        header = segment.header
         continues = (
             before is not None and header.follows > 0 and int(before[0].stem) == header.follows
         )
@@ -134,23 +135,21 @@ class Replay:
     def _step(self, step: Step, where: str) -> None:
         assert self._node is not None
         effects: Effects | None = None
-        data, error, at = None, "", ""
+        data = None
+        error = ""
+        at = ""
         try:
             effects = self._node.step(step.input)
             data = recording.effects_as_bytes(effects)
         except Exception as failure:  # noqa: BLE001 (whatever the engine raises)
             frame = traceback.extract_tb(failure.__traceback__)[-1]
-            error, at = (
-                recording.error_as_text(failure),
-                f"{Path(frame.filename).name}:{frame.lineno}",
-            )
+            error = recording.error_as_text(failure)
+            at = f"{Path(frame.filename).name}:{frame.lineno}"
         seconds = (step.input.now - self._began) / 1e6
         heading = f"{where}, at {seconds:.6f} s"
         if (data, error) != (step.effects, step.error):
-            then, now = (
-                _lines(step.input, step.effects, step.error),
-                _lines(step.input, data, error, at),
-            )
+            then = _lines(step.input, step.effects, step.error)
+            now = _lines(step.input, data, error, at)
             raise Diverged(
                 "\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *_diff(then, now)])
             )

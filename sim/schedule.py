@@ -50,7 +50,9 @@ class Schedule:
     def run(self, until: int) -> None:
         """Run all events up to and including ``until`` µs. An exception that an event raises ends
         the run, and propagates to the caller."""
-        times, calls, last = self._times, self._calls, -until
+        times = self._times
+        calls = self._calls
+        last = -until
         while times and times[-1] >= last:
             self.now = -times.pop()
             self.events += 1

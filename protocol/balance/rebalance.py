@@ -50,7 +50,8 @@ def poll(turn: Turn) -> bool:
 def _degraded(turn: Turn) -> bool:
     """Return whether a node is down, stopping, syncing, unhealthy, degraded or being
     decommissioned, or a repair is due."""
-    state, asleep = turn.state, turn.state.catalog.groups("hibernating")
+    state = turn.state
+    asleep = turn.state.catalog.groups("hibernating")
     # The copy that a move makes is incomplete too, but its database lacks no replica.
     incomplete = (state.replicas[incarnation].record for incarnation in state.incomplete)
     return (
@@ -68,7 +69,8 @@ def _degraded(turn: Turn) -> bool:
 def _next_move(turn: Turn) -> Move | None:
     """Return the next move, or None. It goes from the node with the most replicas to the node with
     the fewest, as far as the zones allow."""
-    state, counts = turn.state, turn.state.catalog.per_node
+    state = turn.state
+    counts = turn.state.catalog.per_node
     nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
     groups = sorted(state.catalog.groups("hibernating"), key=lambda group: group.key)
     for target in rebalance_awake.targets(turn, nodes):

@@ -49,7 +49,8 @@ def _has_lasted(turn: Turn, period: AwakePeriod) -> bool:
 
 def poll(turn: Turn) -> bool:
     """Begin this node's next move or handover. Returns whether the cluster may have one to make."""
-    state, balance = turn.state, turn.state.balance
+    state = turn.state
+    balance = turn.state.balance
     leaders = _leaders(turn)
     if not leaders or not balance.long_running:
         return False
@@ -145,7 +146,8 @@ def _may_hand_over(turn: Turn, replica: Replica) -> bool:
 
 def _is_moving(turn: Turn) -> bool:
     """Return whether any database gets a new member, or this node has just requested that."""
-    state, balance = turn.state, turn.state.balance
+    state = turn.state
+    balance = turn.state.balance
     if balance.requested in state.replicas and turn.now < balance.requested_until:
         return True
     examples = (group.example for group in state.catalog.groups("active"))
@@ -191,7 +193,8 @@ def _give_up_replica(
 ) -> None:
     """Request the move of the smallest replica that fits. Only a follower moves, because the
     leader executes the move, and no other member knows of the request."""
-    state, balance = turn.state, turn.state.balance
+    state = turn.state
+    balance = turn.state.balance
     movable = [
         replica
         for replica in replicas
@@ -204,7 +207,8 @@ def _give_up_replica(
     movable.sort(key=lambda replica: replica.process.size)
     movable.sort(key=lambda replica: balance.periods[replica.incarnation].move.until)
     for replica in movable:
-        election, period = replica.process.election, balance.periods[replica.incarnation]
+        election = replica.process.election
+        period = balance.periods[replica.incarnation]
         if election is not None and election.state == "following" and turn.now >= period.move.until:
             period.move = _note_attempt(turn, period.move)
             balance.requested = replica.incarnation

@@ -108,7 +108,8 @@ def root(state: NodeState) -> bytes:
     """Return the digest of all leaves. It is computed once for each change, not for each
     heartbeat."""
     if not state.root:
-        records, keys = leaves(state), key_leaves(state)
+        records = leaves(state)
+        keys = key_leaves(state)
         state.root = hashlib.blake2b(
             len(records).to_bytes(2, "big") + records + keys, digest_size=SIZE
         ).digest()

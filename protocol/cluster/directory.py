@@ -48,7 +48,8 @@ def merge(turn: Turn, record: Record) -> Record | None:
 
 
 def _store(turn: Turn, record: Record) -> None:
-    state, incarnation = turn.state, record.incarnation
+    state = turn.state
+    incarnation = record.incarnation
     # Any worker may have a request in a queue whose token another node has accepted.
     if state.workers and incarnation in state.records:
         notify_workers(turn, state.records[incarnation], record)

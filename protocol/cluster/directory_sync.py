@@ -89,7 +89,8 @@ def request_round(turn: Turn, peer: Peer) -> None:
     if exchange.cursor != SYNC_START and any(
         other is not exchange and _advancing(turn, other) for other in state.exchanges.values()
     ):
-        exchange.queued, exchange.advanced = True, 0
+        exchange.queued = True
+        exchange.advanced = 0
         return
     if state.syncing:
         # The heartbeat goes first, because the peer responds only to nodes that it knows.
@@ -149,7 +150,8 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
     if not rollback.note(turn, sender, request):
         return
     known_nodes.may_join(turn, sender)
-    state, pages = turn.state, count()
+    state = turn.state
+    pages = count()
     leaves, next_leaf = _leaves_of_round(state, request)
     for leaf in leaves:
         for after, upto, entries in _listed(state, leaf):
@@ -183,7 +185,8 @@ def _filled(rows: Iterable[_Row]) -> Iterator[tuple[_Row, ...]]:
         row_bytes = len(codec.encode(row))
         if part_bytes + row_bytes > limits.SYNC_BYTES and len(part) >= limits.RECORDS_THAT_FIT:
             yield tuple(part)
-            part, part_bytes = [], 0
+            part = []
+            part_bytes = 0
         part.append(row)
         part_bytes += row_bytes
     if part:
@@ -264,7 +267,8 @@ def _current(turn: Turn, sender: Peer, number: int) -> Exchange | None:
 def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
     """Compare one range completely. Find the records that this node wants, those that the peer
     lacks, and those that the peer holds although this node knows that they were dropped."""
-    exchange, state = _current(turn, sender, page.number), turn.state
+    exchange = _current(turn, sender, page.number)
+    state = turn.state
     if exchange is None or page.page in exchange.pages:
         return
     exchange.pages.add(page.page)
@@ -314,7 +318,8 @@ def _request_batch(
 def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
     """Adopt promises of names, which this node may once have given itself. For each name, keep the
     highest attempt (P10) and the creation that was stored last (P11)."""
-    exchange, state = _current(turn, sender, message.number), turn.state
+    exchange = _current(turn, sender, message.number)
+    state = turn.state
     if exchange is None:
         return
     nobody = Attempt(0, "")
@@ -383,7 +388,9 @@ def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
         # The peer has responded to this process, so it has not found its store behind (P71).
         rollback.on_witness(turn, sender)
         known_nodes.add_known(turn, done.known)
-        exchange.total, exchange.whole, exchange.rest = done.pages, done.whole, done.rest
+        exchange.total = done.pages
+        exchange.whole = done.whole
+        exchange.rest = done.rest
         if not done.whole:
             turn.state.unjoined[sender] = done.store if done.life == 1 else ""
         _conclude(turn, sender, exchange)
@@ -397,7 +404,8 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
         return
     state = turn.state
     if exchange.whole and exchange.rest is not None:
-        exchange.cursor, exchange.advanced = exchange.rest, turn.now
+        exchange.cursor = exchange.rest
+        exchange.advanced = turn.now
         request_round(turn, sender)
         return
     del state.exchanges[sender]

@@ -41,7 +41,8 @@ def _bound(ballot: PromiseRound) -> set[Peer]:
 def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
     """Return whether the drop can be aborted: no majority has prepared it, and none ever will under
     an earlier epoch."""
-    others, record = _bound(ballot) - prepared(replica, ballot), replica.record
+    others = _bound(ballot) - prepared(replica, ballot)
+    record = replica.record
     if _just_changed(record):
         return enough(others, record)
     return sum(record.counts(peer) for peer in others) > len(record.joined) - record.quorum
@@ -58,7 +59,8 @@ def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     """Return whether the responses show how an interrupted drop has ended. If members that could
     know are down, the drop stays undecided until they are back, or an operator repeats it. No drop
     begins or continues while the unreachable members could serve."""
-    done, ordered = prepared(replica, ballot), ballot.purpose == "drop"
+    done = prepared(replica, ballot)
+    ordered = ballot.purpose == "drop"
     if not ordered and (not done or can_abort(replica, ballot)):
         return True
     out = excluded(turn, ballot)

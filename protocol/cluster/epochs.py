@@ -212,7 +212,8 @@ def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
 
 def voteless(replica: Replica) -> list[Peer]:
     """Return the joined members that are not voters in the Raft configuration."""
-    voters, record = replica.process.voters, replica.record
+    voters = replica.process.voters
+    record = replica.record
     return [member.peer for member in record.joined if record.node_id(member) not in voters]
 
 

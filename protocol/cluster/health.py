@@ -147,7 +147,8 @@ def most_are_healthy(turn: Turn) -> bool:
 
 def on_disk(turn: Turn, changed: DiskChanged) -> None:
     state = turn.state
-    state.disk_short, state.disk_spare = changed.short, changed.spare
+    state.disk_short = changed.short
+    state.disk_spare = changed.spare
     state.disk_stored = changed.stored
     state.disk_exhausted = changed.exhausted
     review(turn)
@@ -221,7 +222,8 @@ def _own_condition(turn: Turn) -> tuple[Condition | None, tuple[Port, ...]]:
 def _port_fault(turn: Turn, port: Port) -> str:
     """Return how the connections to this kind of port fail between this node and most others, or an
     empty string."""
-    state, config = turn.state, turn.state.config
+    state = turn.state
+    config = turn.state.config
     if _closed(turn, turn.me, port):
         address = config.gateway if port == "gateway" else f"{config.host}:{config.raft}"
         return f"most other nodes cannot connect to its {PORT_NAMES[port]} at {address}"
@@ -259,7 +261,8 @@ def _note(turn: Turn, peer: Peer, now: Condition | None, closed: tuple[Port, ...
         turn.decide("node healthy", None, "it can host replicas again", "P78", peer=peer)
     else:
         period = state.unhealthy.setdefault(peer, Unhealthy(turn.now))
-        period.condition, period.changed_at = now, turn.now
+        period.condition = now
+        period.changed_at = turn.now
         turn.decide("node unhealthy", None, now.reason, "P78", peer=peer)
     period.closed_ports = closed
     return True

@@ -47,7 +47,8 @@ def may_have_voted(turn: Turn) -> set[Peer]:
     """Return the joined nodes over which a syncing node counts its majority. A peer is left out if
     it has responded that it is joining too, and no earlier store of it is known. Such a peer has
     counted this node since that response (P61)."""
-    nodes, unjoined = turn.state.nodes, turn.state.unjoined
+    nodes = turn.state.nodes
+    unjoined = turn.state.unjoined
     never = {
         peer
         for peer, store in unjoined.items()
@@ -207,7 +208,8 @@ def on_retire(turn: Turn, order: Retire) -> None:
     """Retire a node for an operator. The order is rejected if it names this node, which could not
     announce its own retirement. It is also rejected for an unknown peer, so that a mistyped id is
     noticed."""
-    state, peer = turn.state, order.peer
+    state = turn.state
+    peer = order.peer
     if peer == turn.me:
         turn.answer(
             order.request,

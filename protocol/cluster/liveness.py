@@ -35,7 +35,9 @@ def eligible(turn: Turn, peer: Peer) -> bool:
     """Return whether ``peer`` may coordinate, as far as this node knows. For that, the peer must be
     able to promise, must see a majority of the known nodes as live, and must be seen as live by a
     majority."""
-    known, peers, me = turn.state.known, turn.state.peers, turn.me
+    known = turn.state.known
+    peers = turn.state.peers
+    me = turn.me
     if not is_live(turn, peer) or (turn.state.syncing if peer == me else peers[peer].syncing):
         return False
     needed = majority(len(known))
@@ -119,7 +121,8 @@ def load(turn: Turn, peer: Peer) -> Load | None:
 
 
 def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
-    away, now = turn.state.away, turn.now
+    away = turn.state.away
+    now = turn.now
     down = [peer for peer in turn.state.known if peer in away and not is_live(turn, peer)]
     return tuple([AwayNode(peer, away[peer] - now) for peer in down if now < away[peer]])
 

@@ -39,7 +39,8 @@ def history_limit(state: NodeState, now: int, app: str, default: int) -> int:
 def may_create(state: NodeState, app: str, name: str) -> bool:
     """Return whether the application's limit allows it to have this database. Creations that are in
     progress on this node count against the limit."""
-    most, names = value(state, app, "databases"), state.catalog.names
+    most = value(state, app, "databases")
+    names = state.catalog.names
     if most <= 0 or f"{app}/{name}" in names:
         return True
     pending = {request.name for request in state.pending.values() if request.app == app}
@@ -52,7 +53,8 @@ def on_set(turn: Turn, order: SetLimits) -> None:
     """Set an application's limits, each with a version above the known one. A node that is still
     syncing rejects the order, because it may not know the latest version, and its change would then
     silently lose."""
-    state, app = turn.state, order.app
+    state = turn.state
+    app = order.app
     try:
         DatabaseName.internal_of(app, "any")
     except InvalidName as error:

@@ -24,9 +24,11 @@ RUNNING = ("creating", "active", "idle", "waking", "replacing")
 
 def of(replica: Replica) -> ReplicaStatus:
     """Return this member's own view, as it reports it to others."""
-    state, slept = replica.state, replica.sleep_epoch if replica.state == "hibernating" else 0
+    state = replica.state
+    slept = replica.sleep_epoch if replica.state == "hibernating" else 0
     if replica.drop.epoch:
-        state, slept = DROP_PREPARED, replica.drop.epoch
+        state = DROP_PREPARED
+        slept = replica.drop.epoch
     elif replica.membership.lost:
         state = ABSENT
     return ReplicaStatus(

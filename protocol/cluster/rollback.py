@@ -101,7 +101,8 @@ def count_time(turn: Turn) -> None:
     overdue, the databases of which it is a member have their new writes on two nodes only, and a
     database with one replica always has them on this node alone. The rising count lets the other
     nodes notice a rollback of this one."""
-    state, quiet = turn.state, _silent(turn)
+    state = turn.state
+    quiet = _silent(turn)
 
     def exposed(record: Record) -> bool:
         lacks_one = len(record.joined) > 2 and not quiet.isdisjoint(record.peers)
@@ -189,8 +190,11 @@ def begin_life(turn: Turn, sender: Peer, notice: RollbackNotice) -> None:
     state = turn.state
     state.life = notice.life + 1
     state.store = derived(state.entropy, "store", turn.me, state.life)
-    state.created, state.promised, state.trail = 0, 0, ()
-    state.whole, state.syncing = False, True
+    state.created = 0
+    state.promised = 0
+    state.trail = ()
+    state.whole = False
+    state.syncing = True
     turn.write_identity()
     because = f"{sender} knows store {notice.store} of it, life {notice.life}"
     turn.decide("store lost", None, because, "P62", store=state.store)

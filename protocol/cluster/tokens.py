@@ -57,8 +57,10 @@ def on_revoke(turn: Turn, order: RevokeTokens) -> None:
 def on_timer(turn: Turn, key: str) -> None:
     """Send the request of the current phase to the nodes that have not confirmed it. End the
     revocation instead if its deadline has passed, or the database was dropped."""
-    state, revocation = turn.state, turn.state.revocations[key]
-    record, missing = state.records.get(revocation.incarnation), _missing(state, revocation)
+    state = turn.state
+    revocation = turn.state.revocations[key]
+    record = state.records.get(revocation.incarnation)
+    missing = _missing(state, revocation)
     if record is None:
         _end(turn, key, None, _DROPPED)
     elif turn.now < revocation.deadline:
@@ -129,10 +131,8 @@ def _missing(state: NodeState, revocation: Revocation) -> tuple[Peer, ...]:
 
 def _succeed(turn: Turn, key: str) -> None:
     revocation = turn.state.revocations[key]
-    record, missing = (
-        turn.state.records.get(revocation.incarnation),
-        _missing(turn.state, revocation),
-    )
+    record = turn.state.records.get(revocation.incarnation)
+    missing = _missing(turn.state, revocation)
     name = record.creation.internal if record else ""
     because = "a majority has stored their next generation"
     turn.decide(

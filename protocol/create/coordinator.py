@@ -50,7 +50,8 @@ from protocol.wire.records import (
 def on_order(turn: Turn, order: CreateFrom) -> None:
     """Begin a creation that an operator has ordered. This node coordinates it, so only this node
     knows the origin until the members are chosen."""
-    state, name = turn.state, f"{order.app}/{order.name}"
+    state = turn.state
+    name = f"{order.app}/{order.name}"
     try:
         internal = DatabaseName.internal_of(order.app, order.name)
     except InvalidName as error:
@@ -84,7 +85,8 @@ def on_order(turn: Turn, order: CreateFrom) -> None:
 def resume(turn: Turn, app: str, name: str) -> None:
     """Finish the creation of this name that an earlier attempt has stored, unless this node takes
     part in another attempt. The round never proposes a creation of its own (R23)."""
-    state, internal = turn.state, DatabaseName.internal_of(app, name)
+    state = turn.state
+    internal = DatabaseName.internal_of(app, name)
     if state.syncing or internal in state.creations or internal in state.leases:
         return
     attempt = _own_attempt(turn, internal)
@@ -153,7 +155,8 @@ def _begin(turn: Turn, work: CreationRound) -> None:
 
 def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     internal = DatabaseName.internal_of(message.app, message.name)
-    held, work = turn.state.names.get(internal), turn.state.creations.get(internal)
+    held = turn.state.names.get(internal)
+    work = turn.state.creations.get(internal)
     early = held is None or held.attempt < message.attempt
     early = early and (work is None or work.attempt < message.attempt)
     if early and not turn.state.living(internal) and not turn.state.syncing:
@@ -180,7 +183,8 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         _superseded(turn, work, sender, message.higher)
         return
     denials = _denials(turn, work)
-    live, members = epochs.live(turn, turn.state.known), _members(turn, denials, work)
+    live = epochs.live(turn, turn.state.known)
+    members = _members(turn, denials, work)
     if work.answers.keys() >= work.named.union(live):
         if len(members) < work.replication_factor <= len(_with_absent(turn, work, members)):
             # A node that seems down may be up: give it a moment to respond.
@@ -311,7 +315,8 @@ def _close(turn: Turn, work: CreationRound) -> None:
     turn.cancel("offers", work.internal)
     denials = _denials(turn, work)
     members = _members(turn, denials, work)
-    needed, known = majority(len(turn.state.known)), len(turn.state.known)
+    needed = majority(len(turn.state.known))
+    known = len(turn.state.known)
     if len(denials) < needed:
         detail = (
             f"only {len(denials)} of {known} nodes responded in time, and creating a database "
@@ -433,13 +438,15 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
         "P10",
         database=work.internal,
     )
-    work.phase, work.short = "waiting", (problem, detail)
+    work.phase = "waiting"
+    work.short = (problem, detail)
     turn.after("retry", work.internal, limits.CREATION_RETRY)
 
 
 def on_retry(turn: Turn, internal: str) -> None:
     """Begin a new attempt, unless the name exists by now or is promised to a higher one."""
-    work, held = turn.state.creations[internal], turn.state.names.get(internal)
+    work = turn.state.creations[internal]
+    held = turn.state.names.get(internal)
     if living := turn.state.living(internal):
         _exists(turn, work, directory.chosen(turn.state, internal) or living[0])
     elif held is not None and held.attempt > work.attempt:
@@ -464,8 +471,11 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
         turn.now if work.fetched else work.begun,
         may_mint=work.may_mint,
     )
-    again.order, again.minted = order, work.minted
-    again.tries, again.requesters, again.short = work.tries, work.requesters, work.short
+    again.order = order
+    again.minted = work.minted
+    again.tries = work.tries
+    again.requesters = work.requesters
+    again.short = work.short
     _begin(turn, again)
     turn.broadcast(_request(again))
 

@@ -79,7 +79,8 @@ def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) 
 def on_timer(turn: Turn, token: str) -> None:
     """Repeat the lookup's request, or give up. A syncing node only waits, because it may not know
     yet how many nodes exist (P61)."""
-    state, inquiry = turn.state, turn.state.inquiries[token]
+    state = turn.state
+    inquiry = turn.state.inquiries[token]
     few = len(epochs.live(turn, state.known)) < majority(len(state.known))
     waited = turn.now - inquiry.begun
     if waited >= limits.REQUEST_DEADLINE or (few and not state.syncing):
@@ -114,7 +115,8 @@ def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
     """Count a node that has no record of the name. The name has no database once a majority is sure
     of that, or all nodes have responded. The latter is enough because a stored creation of which no
     node has a record has never begun."""
-    inquiry, known = turn.state.inquiries.get(message.token), turn.state.known
+    inquiry = turn.state.inquiries.get(message.token)
+    known = turn.state.known
     if inquiry is None:
         return
     inquiry.answers[sender] = message.sure
@@ -132,7 +134,8 @@ def found(turn: Turn, internal: str) -> list[int]:
     ]
     waiting: list[int] = []
     for token in tokens if tokens and turn.state.living(internal) else ():
-        ended, request = turn.state.inquiries[token], _end(turn, token)
+        ended = turn.state.inquiries[token]
+        request = _end(turn, token)
         if ended.describes:
             on_describe(turn, DescribeDatabase(turn.now, request, ended.app, ended.name))
         else:

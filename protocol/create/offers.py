@@ -132,7 +132,8 @@ def _forget_lease(turn: Turn, lease: Lease) -> None:
 def on_fetch(turn: Turn, sender: Peer, message: FetchOrigin) -> None:
     """Fetch the origin of a creation that may never be stored. Only the store that made the offer
     responds, because only that one will bootstrap (H6)."""
-    record, state = initial_record(message.creation), turn.state
+    record = initial_record(message.creation)
+    state = turn.state
     if not bootstrap.invited(turn, record) or record.incarnation in state.fetching:
         return
     state.probes += 1
@@ -150,7 +151,8 @@ def on_fetched(turn: Turn, fetched: Fetched) -> None:
 
 
 def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
-    creation, state = message.creation, turn.state
+    creation = message.creation
+    state = turn.state
     if state.syncing:
         return
     if other := coordinator.living_other(turn, creation):
@@ -182,7 +184,8 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
 def on_record(turn: Turn, record: Record) -> None:
     """Handle the record of a database that has no replica here. If this node was chosen as a
     member, it gets a replica. Otherwise, its offer is released."""
-    state, own = turn.state, record.member(turn.me)
+    state = turn.state
+    own = record.member(turn.me)
     chosen = record.generation.number == 1 and not record.fenced and bootstrap.invited(turn, record)
     # Until this node has synced, its store may be one that was restored from a backup, and has
     # bootstrapped the database before.

@@ -116,8 +116,11 @@ def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
     state = turn.state
     if found and found[0].peer == turn.me:
         own = found[0]
-        state.store, state.created, state.life = own.store, own.created, own.life
-        state.promised, state.whole = own.promised, own.whole
+        state.store = own.store
+        state.created = own.created
+        state.life = own.life
+        state.promised = own.promised
+        state.whole = own.whole
         state.decommissioning = own.decommissioning
         state.trail = (*own.trail, ProcessMark(own.process, own.promised))[-limits.TRAIL :]
     else:
@@ -147,13 +150,15 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         counts[record.phase] += 1
         directories.pop(record.incarnation, None)
         key = record.incarnation
-        state, resting = record.phase, False
+        state = record.phase
+        resting = False
         if key in prepared and state != "quarantined":
             state = "dropping"
         elif record.fenced and state != "quarantined":
             state = "fenced"
         elif state == "active" and turn.state.config.sleeps_after(record):
-            state, resting = "hibernating", True
+            state = "hibernating"
+            resting = True
         # A new member has no Raft port before it is admitted, and no data either (R44).
         lost = "missing" if key in joining or not member.raft else ""
         replica = Replica(

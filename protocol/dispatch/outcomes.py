@@ -44,8 +44,10 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
         return
     sealed.revoke(turn, replica)
     process.fire(turn, replica, "started")
-    replica.process.ready_at, replica.process.http = turn.now, ready.http
-    replica.process.voters, replica.process.leader = ready.voters, ready.leader
+    replica.process.ready_at = turn.now
+    replica.process.http = ready.http
+    replica.process.voters = ready.voters
+    replica.process.leader = ready.leader
     replica.process.size = ready.file_bytes
     replica.process.voters_current = True
     replica.process.hung = replica.process.overdue = 0
@@ -73,9 +75,11 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     elected = probed.ok and probed.leader and not replica.process.leader
     applied_before = replica.process.applied
     if probed.ok:
-        replica.process.voters, replica.process.leader = probed.voters, probed.leader
+        replica.process.voters = probed.voters
+        replica.process.leader = probed.leader
         replica.process.voters_current = True
-        replica.process.size, replica.process.applied = probed.file_bytes, probed.applied
+        replica.process.size = probed.file_bytes
+        replica.process.applied = probed.applied
         observe.note_probe(replica, probed)
     else:
         election.suspect(turn, replica)
@@ -136,7 +140,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     if replica is None:
         return
     lived = turn.now - replica.process.ready_at if replica.process.state != "starting" else 0
-    stopped, starting = replica.process.state == "stopping", replica.process.state == "starting"
+    stopped = replica.process.state == "stopping"
+    starting = replica.process.state == "starting"
     if exited.cause == "bootstrapped":
         bootstrap.on_written(turn, replica)
     elif exited.cause == "origin_missing":
@@ -146,7 +151,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     # The process may have taken part in a write, even if it was never ready.
     sealed.revoke(turn, replica)
     process.fire(turn, replica, "exited")
-    replica.process.voters, replica.process.leader = (), False
+    replica.process.voters = ()
+    replica.process.leader = False
     join.on_exit(turn, replica, exited, starting=starting)
     replica.process.overdue = 0
     turn.cancel("reprobe", replica.incarnation)

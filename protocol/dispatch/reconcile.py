@@ -120,7 +120,8 @@ def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
     """Store a new list of members durably, and then respond. The list is rejected if this member
     has promised a newer epoch, or has promised the list's epoch to another node. The promise itself
     does not change (P6)."""
-    incarnation, epoch = message.record.incarnation, message.record.version.epoch
+    incarnation = message.record.incarnation
+    epoch = message.record.version.epoch
     replica = turn.state.replicas.get(incarnation)
     if replica is None or turn.state.syncing:
         replica_status.send(turn, sender, incarnation)

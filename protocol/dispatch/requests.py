@@ -157,7 +157,8 @@ def _need(
 ) -> Literal["nothing", "backoff", "local start", "remote start"]:
     """Return what a queued request waits for. It may need nothing any more, because another client
     has woken or created its database."""
-    state, internal = turn.state, DatabaseName.internal_of(wait.app, wait.name)
+    state = turn.state
+    internal = DatabaseName.internal_of(wait.app, wait.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
         if record is None:

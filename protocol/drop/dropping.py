@@ -90,7 +90,8 @@ def on_check(turn: Turn, sender: Peer, message: DropCheck) -> None:
 
 def on_timer(turn: Turn, incarnation: str) -> None:
     """A message was lost, or the members were busy with another round: repeat the request."""
-    record, dropping = turn.state.records.get(incarnation), turn.state.dropping[incarnation]
+    record = turn.state.records.get(incarnation)
+    dropping = turn.state.dropping[incarnation]
     if record is None:
         on_dropped_anywhere(turn, incarnation)
     elif turn.now < dropping.deadline:
@@ -186,9 +187,11 @@ def _abort(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     """Abort the drop by writing a new record. No majority has prepared the drop, and clients may
     have written since."""
     runs = any(status.state in replica_status.RUNNING for status in ballot.statuses.values())
-    phase, seal = replica.record.phase, replica.record.seal
+    phase = replica.record.phase
+    seal = replica.record.seal
     if runs and phase == "hibernating":
-        phase, seal = "active", None
+        phase = "active"
+        seal = None
     record = promises.next_record(turn, replica, ballot.epoch, phase, seal)
     if record is not None:
         because = "most of its members have never prepared the drop"
@@ -367,7 +370,8 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
 def follow(turn: Turn, replica: Replica) -> None:
     """Resume the replica if a record of a later epoch has aborted the drop, as soon as its rqlited
     has exited."""
-    record, epoch = replica.record, replica.drop.epoch
+    record = replica.record
+    epoch = replica.drop.epoch
     if (
         not epoch
         or record.version.epoch <= epoch

@@ -38,7 +38,8 @@ def on_retire(turn: Turn, order: Retire) -> None:
 def _objection(turn: Turn, order: Retire) -> str:
     """Return why the node should not be retired, or an empty string. A node that runs and has
     replicas was most likely named by mistake, and it may have the only log with the last writes."""
-    peer, count = order.peer, turn.state.catalog.per_node[order.peer]
+    peer = order.peer
+    count = turn.state.catalog.per_node[order.peer]
     if order.force and count and not order.responds:
         return "it does not say which writes it has. Try again; if it is dead, leave out --force"
     if order.sole_writes:

@@ -132,7 +132,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     a majority is out of reach do the clients take the normal path, which wakes the database."""
     work = replica.gate.current
     assert work is not None
-    waited, live = turn.now - work.begun, epochs.live(turn, replica.record.peers)
+    waited = turn.now - work.begun
+    live = epochs.live(turn, replica.record.peers)
     possible = enough(set(live) - work.awake, replica.record)
     if possible and waited < limits.CURRENT_LONGEST:
         backoff = max(waited, limits.CURRENT_TIMEOUT)
@@ -155,7 +156,8 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
     """Schedule a wake, because the sealed copy is read so often that its rounds cost more than a
     wake would. The wake is delayed because it would interrupt the reads, and a client that sends a
     burst of them is done in a moment."""
-    replica, after = turn.state.replicas.get(visited.incarnation), turn.state.config.wake_behind
+    replica = turn.state.replicas.get(visited.incarnation)
+    after = turn.state.config.wake_behind
     if replica is not None and after and replica.state == "hibernating":
         if not turn.state.timers.is_set("behind", replica.incarnation):
             turn.after("behind", replica.incarnation, after)

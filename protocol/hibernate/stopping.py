@@ -50,7 +50,8 @@ def _note_comparison(replica: Replica, message: SleepCommit) -> None:
     """Remember the result of comparing the replicas. An earlier difference is forgotten only when
     the replicas are found equal."""
     if message.index >= 0:
-        replica.sleep.replayed, replica.sleep.conflict = False, False
+        replica.sleep.replayed = False
+        replica.sleep.conflict = False
         observe.note_equal(replica)
     elif message.conflict:
         replica.sleep.conflict = True

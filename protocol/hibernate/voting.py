@@ -252,7 +252,8 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
     """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32).
     A veto does not count as a use of the database, so the next attempt does not wait for a whole
     timeout."""
-    epoch, holder = replica.closing, replica.epochs.promise.holder
+    epoch = replica.closing
+    holder = replica.epochs.promise.holder
     hibernation.reset(turn, replica)
     hibernation.end_eviction(turn, replica)
     promises.fence(turn, replica, epoch)
@@ -384,7 +385,8 @@ def follow(turn: Turn, replica: Replica) -> None:
 def _consider_stop(turn: Turn, replica: Replica) -> None:
     if not gates.drained(turn, replica):
         return
-    epoch, replica.sleep.compared = replica.following, False
+    epoch = replica.following
+    replica.sleep.compared = False
     if fire(turn, replica, "followed"):
         hibernation.fire(turn, replica, "stop")
         turn.decide(

@@ -181,7 +181,8 @@ def on_ready(turn: Turn, replica: Replica) -> None:
     if not fire(turn, replica, "served"):
         return
     room.poll_now(turn)
-    because, port = "its rqlited is ready", replica.process.http
+    because = "its rqlited is ready"
+    port = replica.process.http
     if created := replica.process.created_at:
         took = (turn.now - created) // limits.MILLISECOND
         turn.decide(

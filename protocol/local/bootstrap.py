@@ -45,7 +45,8 @@ def allow(turn: Turn, replica: Replica) -> None:
         forbid(turn, replica)
         return
     row = Unstarted(replica.incarnation, record.generation.number, record.joined)
-    replica.process.unstarted, replica.process.fetch = row, 0
+    replica.process.unstarted = row
+    replica.process.fetch = 0
     turn.write(f"unstarted/{replica.incarnation}", row)
 
 

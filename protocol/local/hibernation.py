@@ -61,7 +61,9 @@ def on_serving(turn: Turn, replica: Replica) -> None:
 def on_stopping(replica: Replica) -> None:
     """Forget the previous stop, and any request to hibernate. If the database is woken again at
     once, it needs a slot like any other database."""
-    replica.sleep.snapshot_index, replica.sleep.doubt, replica.sleep.requested_until = -1, "", 0
+    replica.sleep.snapshot_index = -1
+    replica.sleep.doubt = ""
+    replica.sleep.requested_until = 0
     replica.sleep.evicted_here = False
 
 

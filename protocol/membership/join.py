@@ -54,7 +54,8 @@ def adopt(turn: Turn, record: Record) -> None:
     """Create the replica of an awake database that names this node, but is unknown to its store.
     The member is new, or has lost its store and its promises. So it promises nothing until it has
     joined, or every other member has reported what it had promised (P62)."""
-    own, incarnation = record.member(turn.me), record.incarnation
+    own = record.member(turn.me)
+    incarnation = record.incarnation
     if own is None or turn.state.syncing or incarnation in turn.state.replicas:
         return
     if turn.state.decommissioning and not own.raft:
@@ -184,7 +185,8 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     if _copies(turn) >= limits.REBUILDS or _unable(turn, replica):
         # This node cannot make the copy now. The leader will repeat its order.
         return
-    incarnation, anew = replica.incarnation, own.join != replica.membership.joining
+    incarnation = replica.incarnation
+    anew = own.join != replica.membership.joining
     turn.cancel("rebuild", incarnation)
     if anew:
         replica.membership.joining = own.join

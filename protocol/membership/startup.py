@@ -174,11 +174,13 @@ def on_progressed(turn: Turn, progressed: StartProgressed) -> None:
 
 
 def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
-    state, incarnation = turn.state, message.incarnation
+    state = turn.state
+    incarnation = message.incarnation
     record = state.records.get(incarnation)
     if record is None or record.member(sender) is None:
         return
-    replica, seeking = state.replicas.get(incarnation), state.seeking.get(incarnation)
+    replica = state.replicas.get(incarnation)
+    seeking = state.seeking.get(incarnation)
     waking = replica is not None and replica.starting
     if replica is not None:
         observe.note_progress(turn, replica, sender)

@@ -77,7 +77,8 @@ def _release_space(turn: Turn) -> None:
     node is chosen. If this node is chosen, it holds until the copy is complete."""
     state = turn.state
     for incarnation, offer in tuple(state.offered.items()):
-        record, replica = state.records.get(incarnation), state.replicas.get(incarnation)
+        record = state.records.get(incarnation)
+        replica = state.replicas.get(incarnation)
         undecided = record is not None and record.stamp == offer.stamp and turn.now < offer.until
         if not undecided and not (replica is not None and replica.needs_copy):
             del state.offered[incarnation]

@@ -34,7 +34,9 @@ def _group(turn: Turn, record: Record, lost: Collection[Peer]) -> Group:
 
 def awake(turn: Turn, replica: Replica) -> Group:
     """Describe an awake database's group, as the Raft leader's node knows it."""
-    record, own, change = replica.record, replica.membership, replica.membership.change
+    record = replica.record
+    own = replica.membership
+    change = replica.membership.change
     group = evolve(
         _group(turn, record, lost(turn, replica)),
         voters=replica.process.voters,
@@ -64,7 +66,8 @@ def awake(turn: Turn, replica: Replica) -> Group:
 def move(turn: Turn, replica: Replica) -> RequestedMove | None:
     """Return the move for balance that this leader is making, if any. A move gives way to every
     repair: it applies only while all nodes concerned are healthy and stay."""
-    record, requested = replica.record, replica.membership.move
+    record = replica.record
+    requested = replica.membership.move
     if requested is None or requested.source not in record.members:
         return None
     nodes = {*record.peers, requested.target}
@@ -107,12 +110,14 @@ def asleep(
 def _ranks(turn: Turn, group: Group) -> dict[Peer, Rank]:
     """Rank the members by their placement, if one of them may have to leave. Within a zone the Raft
     leader leaves last, because it would have to hand over."""
-    record, ranks = group.record, dict[Peer, Rank]()
+    record = group.record
+    ranks = dict[Peer, Rank]()
     if len(record.joined) <= record.wanted and not group.lost and not group.decommissioning:
         return ranks
     joined = [member.peer for member in record.joined]
     for peer in joined:
-        rank, leads = placement.rank(turn.state, peer, joined), group.joins and peer == turn.me
+        rank = placement.rank(turn.state, peer, joined)
+        leads = group.joins and peer == turn.me
         ranks[peer] = (rank.avoided, rank.same_zone, not leads, rank.load)
     return ranks
 
@@ -120,7 +125,8 @@ def _ranks(turn: Turn, group: Group) -> dict[Peer, Rank]:
 def _best(turn: Turn, group: Group, rooms: Mapping[Peer, int]) -> list[Peer]:
     """Return the best nodes for the group's vacancies. ``rooms`` has the free slots of each node
     that could take a replica."""
-    record, leaving = group.record, {*group.lost, *group.decommissioning}
+    record = group.record
+    leaving = {*group.lost, *group.decommissioning}
     stay = [
         member.peer for member in (*record.joined, *group.candidates) if member.peer not in leaving
     ]
@@ -191,7 +197,8 @@ def leaves(turn: Turn, peer: Peer) -> bool:
 
 def available(turn: Turn) -> tuple[Peer, ...]:
     """Return the live nodes, without those that are syncing and so promise nothing (P61)."""
-    live, peers = epochs.live(turn, turn.state.known), turn.state.peers
+    live = epochs.live(turn, turn.state.known)
+    peers = turn.state.peers
     return tuple(peer for peer in live if peer == turn.me or not peers[peer].syncing)
 
 
@@ -238,7 +245,9 @@ def settled(turn: Turn, record: Record) -> bool:
 def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
     """Return the members of an awake database that are to be replaced. Only the Raft leader's node
     knows who has a vote."""
-    record, waiting, waited = replica.record, voteless(replica), _waited(turn, replica)
+    record = replica.record
+    waiting = voteless(replica)
+    waited = _waited(turn, replica)
     others = [member.peer for member in record.joined if member.peer != turn.me]
     return tuple(
         peer
@@ -325,7 +334,8 @@ def moved(turn: Turn, record: Record) -> list[Peer]:
     """Return the live members whose Raft address is not the one in the record (P79). The member of
     a database with one replica is left out, because nobody connects to it until the database
     grows."""
-    state, found = turn.state, list[Peer]()
+    state = turn.state
+    found = list[Peer]()
     for member in record.joined if max(record.wanted, len(record.members)) > 1 else ():
         view = state.peers.get(member.peer)
         if member.peer == turn.me:

@@ -84,7 +84,8 @@ def plan(group: Group) -> Plan:
     """Return what should happen to the members. The first case that applies decides.
 
     At most one member leaves at a time, and the caller plans again after each change."""
-    record, vacant = group.record, vacancies(group)
+    record = group.record
+    vacant = vacancies(group)
     # Candidates come before offers, because they may have begun their copies.
     new_nodes = (*group.candidates, *(group.offers or ()))[:vacant]
     leaver = first_to_leave(group, (member.peer for member in record.joined))

@@ -31,7 +31,8 @@ from protocol.wire.records import Member, Record, enough
 def next_generation(group: Group) -> tuple[Peer, ...]:
     """Return the members of the next generation, or an empty tuple if no reconfiguration is needed
     or none could succeed now (P69)."""
-    record, planned = group.record, plan(group)
+    record = group.record
+    planned = plan(group)
     if not enough({*group.live}.difference(group.dataless), record):
         return ()
     joined = [member.peer for member in record.joined]
@@ -98,7 +99,8 @@ def stray_voters(record: Record, voters: tuple[str, ...]) -> tuple[str, ...]:
 def _remove(group: Group, peer: Peer) -> Step | None:
     """Return the step that removes this member, if it is surplus and the others can do without
     it."""
-    record, leaver = group.record, group.record.member(peer)
+    record = group.record
+    leaver = group.record.member(peer)
     if leaver is None or len(record.joined) <= record.wanted:
         return None
     members = [member for member in record.members if member != leaver]
@@ -124,7 +126,8 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
     """Return the step that admits a replica which has requested to join. The replica gets a new
     node id, unless its snapshot transfer has started, since it may then have voted under its
     current id. A candidate may have a new address, because it never was a voter."""
-    record, own = group.record, group.record.member(request.peer)
+    record = group.record
+    own = group.record.member(request.peer)
     if own is None:
         return None
     begun = request.join == own.join != 0 and (request == own or not own.raft)

@@ -107,7 +107,8 @@ def _may_coordinate(turn: Turn, replica: Replica) -> bool:
 
 def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, until: int) -> None:
     """Begin a recovery. The members that are left stay, and live nodes fill the other places."""
-    state, members = turn.state, survivors(turn, record)
+    state = turn.state
+    members = survivors(turn, record)
     rooms = {
         peer: 1
         for peer in health.healthy(turn, state.known)
@@ -162,7 +163,8 @@ def _new_stage(turn: Turn, work: ReconfigurationRound) -> None:
     earlier stage does not count for it."""
     turn.state.proofs += 1
     work.token = f"{turn.state.process}.{turn.state.proofs}"
-    work.requests, work.responses = {}, {}
+    work.requests = {}
+    work.responses = {}
     work.deadline = turn.now + limits.RECONFIGURE_WINDOW
     turn.after("reconfigure", work.record.incarnation, limits.RECONFIGURE_REPEAT)
 
@@ -239,12 +241,14 @@ def on_reconfiguring(turn: Turn, _sender: Peer, message: Reconfiguring) -> None:
     if not message.token:
         member.on_coordinator(turn, message.incarnation)
     elif work is not None and work.token == message.token:
-        work.deadline, work.progressed = turn.now + limits.RECONFIGURE_WINDOW, True
+        work.deadline = turn.now + limits.RECONFIGURE_WINDOW
+        work.progressed = True
 
 
 def on_timer(turn: Turn, incarnation: str) -> None:
     """Go on without the nodes that are slow, if possible. Otherwise repeat the requests."""
-    work, record = turn.state.reconfigurations[incarnation], turn.state.records.get(incarnation)
+    work = turn.state.reconfigurations[incarnation]
+    record = turn.state.records.get(incarnation)
     if record is None or record.phase == "quarantined" or turn.state.syncing:
         end(turn, incarnation)
         return
@@ -281,7 +285,8 @@ def _advance(turn: Turn, work: ReconfigurationRound, *, overdue: bool) -> None:
 
 
 def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
-    record, goal = work.record, work.goal
+    record = work.record
+    goal = work.goal
     old = [listed.peer for listed in record.joined]
     wanted = _prefetched(turn, record, goal)
     for peer in dict.fromkeys((*old, *goal.members)):
@@ -292,7 +297,8 @@ def _prefetched(turn: Turn, record: Record, goal: Goal) -> Generation | None:
     """Return the generation whose origin can be fetched before the fence, while clients are still
     served. If only the members change, that origin is the last position that this node knows. The
     old members fetch it too, which shows that they can accept the successor."""
-    generation, replica = record.generation, turn.state.replicas.get(record.incarnation)
+    generation = record.generation
+    replica = turn.state.replicas.get(record.incarnation)
     if goal.recovers or successor.stays_in_bucket(record, goal):
         return None
     if goal.origin is not None:
@@ -400,7 +406,8 @@ def on_epoch(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     if not record.fenced and (woke or _abandoned(turn, work)):
         _fail(turn, work, "it is awake" if woke else "its requester no longer waits", None)
         return
-    work.record, work.epoch = record, ballot.epoch
+    work.record = record
+    work.epoch = ballot.epoch
     _fire(turn, work, "fence")
     _fence(turn, work)
 
@@ -434,7 +441,9 @@ def _retry(turn: Turn, work: ReconfigurationRound) -> None:
 def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     """Choose the successor, if enough members are fenced. ``waited`` says that the other members
     have had their time to respond. If all of them respond, no lease has to expire."""
-    record, goal, state = work.record, work.goal, turn.state
+    record = work.record
+    goal = work.goal
+    state = turn.state
     got = {
         peer: response
         for peer, response in work.responses.items()

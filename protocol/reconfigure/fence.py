@@ -31,7 +31,8 @@ from protocol.wire.rows import EpochPromise
 def on_generation(turn: Turn, replica: Replica) -> None:
     """Handle a record of a later generation. The rows of the old generation are erased in the same
     step that stores this record."""
-    record, fence = replica.record, replica.fence
+    record = replica.record
+    fence = replica.fence
     if bootstrap.invited(turn, record):
         rollback.rejoined(turn, replica)
     if rollback.may_promise(turn, replica.incarnation) and not _names_another_store(turn, record):
@@ -46,7 +47,8 @@ def on_generation(turn: Turn, replica: Replica) -> None:
     if fence.accepted is not None:
         fence.accepted = None
         turn.erase(f"accepted/{replica.incarnation}")
-    fence.superseded, fence.unreadable = True, False
+    fence.superseded = True
+    fence.unreadable = False
     # End any request for an epoch, which would otherwise delay the new generation's first epoch.
     promises.end_round(turn, replica)
     promises.fence(turn, replica, max(replica.epochs.promise.epoch, record.version.epoch))
@@ -55,7 +57,8 @@ def on_generation(turn: Turn, replica: Replica) -> None:
 
 def may_bootstrap(turn: Turn, successor: Record) -> bool:
     """Return whether this node would bootstrap this successor, once it is published."""
-    own, incarnation = successor.member(turn.me), successor.incarnation
+    own = successor.member(turn.me)
+    incarnation = successor.incarnation
     intact = incarnation in turn.state.replicas and rollback.may_promise(turn, incarnation)
     if own is None or _names_another_store(turn, successor):
         return False
@@ -141,7 +144,8 @@ def await_coordinator(turn: Turn, replica: Replica) -> None:
 
 def read_log(turn: Turn, request: int, task: Task) -> None:
     assert isinstance(task.message, FenceRequest)
-    record, task.waits = task.message.record, "log"
+    record = task.message.record
+    task.waits = "log"
     number = record.generation.number
     turn.act(ReadLogEnd(request, record.creation.internal, record.incarnation, number))
 
@@ -176,7 +180,8 @@ def _resume(turn: Turn, replica: Replica) -> None:
 
 def fetch_generation(turn: Turn, record: Record, task: Task) -> None:
     """Fetch the origin of the record's own generation, in order to link it into the history."""
-    task.waits, task.number = "generation", record.generation.number
+    task.waits = "generation"
+    task.number = record.generation.number
     sources = tuple(peer for peer in record.peers if peer != turn.me)
     request = add_task(turn, task)
     turn.act(

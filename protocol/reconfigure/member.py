@@ -90,7 +90,8 @@ def _has_log(turn: Turn, replica: Replica | None) -> bool:
 def _fetch(turn: Turn, request: int, task: Task, generation: Generation) -> None:
     assert isinstance(task.message, PrefetchRequest | AcceptRequest)
     sources = tuple(peer for peer in task.message.sources if peer != turn.me)
-    internal, task.waits = task.message.record.creation.internal, "fetch"
+    internal = task.message.record.creation.internal
+    task.waits = "fetch"
     turn.act(Fetch(request, internal, task.incarnation, generation, sources))
 
 
@@ -101,7 +102,8 @@ def on_prefetch(turn: Turn, sender: Peer, message: PrefetchRequest) -> None:
     if not _is_new(turn, sender, message):
         return
     task = Task(message.record.incarnation, sender, message)
-    request, own = fence.add_task(turn, task), message.record.member(turn.me)
+    request = fence.add_task(turn, task)
+    own = message.record.member(turn.me)
     joined = own is not None and own.raft != 0
     copies = not _has_log(turn, turn.state.replicas.get(task.incarnation))
     full = not joined and (turn.state.decommissioning or not turn.state.spare(task.incarnation))
@@ -161,7 +163,8 @@ def on_log_end(turn: Turn, read: LogEndRead) -> None:
     record = _current(turn, task.coordinator, message)
     if record is None:
         return
-    replica, end = turn.state.replicas.get(task.incarnation), read.end
+    replica = turn.state.replicas.get(task.incarnation)
+    end = read.end
     if replica is not None:
         if end is None and bootstrap.pending(replica):
             end = LogEnd(record.generation.number, 0, record.generation.index)

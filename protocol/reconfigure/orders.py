@@ -35,7 +35,8 @@ def on_recover(turn: Turn, order: Recover) -> None:
     """Begin an operator's recovery. A record from the bucket is merged like a late message, so a
     drop stays in force. But that record must not take the name from a database that is in use
     (P15)."""
-    state, record = turn.state, order.record
+    state = turn.state
+    record = order.record
     if record is not None and record.incarnation not in state.records:
         if state.living(record.creation.internal):
             turn.answer(order.request, "exists", "another database has its name now")
@@ -176,8 +177,11 @@ def _answer(turn: Turn, name: str, problem: Problem | None, detail: str) -> None
 
 
 def on_request(turn: Turn, sender: Peer, message: RestoreRequest) -> None:
-    state, incarnation, goal = turn.state, message.incarnation, message.goal
-    record, work = state.records.get(incarnation), state.reconfigurations.get(incarnation)
+    state = turn.state
+    incarnation = message.incarnation
+    goal = message.goal
+    record = state.records.get(incarnation)
+    work = state.reconfigurations.get(incarnation)
     if state.syncing:
         return
     if record is None or _done(record, goal):

@@ -174,7 +174,8 @@ def _report_missing(turn: Turn) -> bool:
     has lost its disk or a directory, or its copy was not complete. A report may be lost, or its
     receiver may restart, so reports are repeated with a backoff. Returns whether more reports are
     due."""
-    state, reports = turn.state, 0
+    state = turn.state
+    reports = 0
     for incarnation in sorted(state.incomplete | state.vanished):
         state.unreplicated.setdefault(incarnation, Backoff())
     for incarnation, backoff in tuple(state.unreplicated.items()):

@@ -66,7 +66,8 @@ def choose(
 ) -> Record:
     """Return the first record of the next generation. ``responses`` must be those of a majority.
     ``stores`` has the newest known store of each node."""
-    earlier, end = accepted(responses), newest(responses)
+    earlier = accepted(responses)
+    end = newest(responses)
     if earlier is not None:
         return earlier
     assert end is not None
@@ -100,7 +101,9 @@ def recover(
     """Return the first record of a generation that begins with the newest copy that is left, or
     None if there is no copy. The lost majority may have published further generations, so their
     numbers are skipped (P68)."""
-    earlier, end, bucket = accepted(responses), newest(responses), goal.bucket
+    earlier = accepted(responses)
+    end = newest(responses)
+    bucket = goal.bucket
     number = max(record.generation.number, bucket.generation if bucket else 0) + limits.RECOVERY_GAP
     if earlier is not None and (bucket is None or bucket.generation < earlier.generation.number):
         record = evolve(record, receipts=earlier.receipts)

@@ -57,7 +57,9 @@ def on_process_started(turn: Turn, replica: Replica) -> None:
     longer counts."""
     _store(turn, replica, complete=False)
     if (work := turn.state.uploads.get(replica.incarnation)) is not None:
-        work.end, work.request, work.unsettled = None, 0, False
+        work.end = None
+        work.request = 0
+        work.unsettled = False
         _schedule(turn, replica)
 
 
@@ -129,7 +131,9 @@ def _compare(turn: Turn, replica: Replica) -> UploadRound:
     log."""
     _store(turn, replica, complete=False)
     work = turn.state.uploads.setdefault(replica.incarnation, UploadRound(_NOTHING))
-    work.end, work.request, work.unsettled = None, 0, False
+    work.end = None
+    work.request = 0
+    work.unsettled = False
     _schedule(turn, replica)
     return work
 
@@ -150,7 +154,8 @@ def retry(turn: Turn, replica: Replica) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    work, generation = turn.state.uploads[replica.incarnation], replica.record.generation
+    work = turn.state.uploads[replica.incarnation]
+    generation = replica.record.generation
     if replica.membership.lost == "missing":
         # The replica has no log.
         retry(turn, replica)
@@ -228,13 +233,15 @@ def _upload(turn: Turn, replica: Replica) -> None:
     assert work.end is not None
     turn.cancel("upload", replica.incarnation)
     work.running = True
-    verify, has_tail = _verifies(turn, replica, work), work.end > work.through
+    verify = _verifies(turn, replica, work)
+    has_tail = work.end > work.through
     turn.act(Upload(replica.internal, replica.incarnation, work.through, verify, has_tail))
 
 
 def on_uploaded(turn: Turn, uploaded: Uploaded) -> None:
     incarnation = uploaded.incarnation
-    replica, work = turn.state.replicas.get(incarnation), turn.state.uploads.get(incarnation)
+    replica = turn.state.replicas.get(incarnation)
+    work = turn.state.uploads.get(incarnation)
     if replica is None or work is None or not work.running:
         return
     work.running = False

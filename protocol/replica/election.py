@@ -624,7 +624,8 @@ def _successors(turn: Turn, replica: Replica) -> list[Peer]:
     """Return the members that may take over from an unhealthy leader, in the order in which they
     try. The list is empty if the leader should stay. A hash spreads a node's databases over the
     other nodes."""
-    election, record = _running(replica), replica.record
+    election = _running(replica)
+    record = replica.record
     if election is None or health.should_lead(turn, election.leader):
         return []
     healthy = health.fit_to_lead(turn, [member.peer for member in record.joined])
@@ -649,7 +650,8 @@ def on_transfer(turn: Turn, replica: Replica) -> None:
     """Hold a pre-vote, because it is this member's turn to take over. It fails while a lease lasts,
     but the members renew none after it, so the next turn succeeds. A member that does not serve
     misses its turn, since it may lack entries, and would depose the leader only to lose."""
-    successors, election = _successors(turn, replica), replica.process.election
+    successors = _successors(turn, replica)
+    election = replica.process.election
     if election is None or turn.me not in successors:
         return
     turn.after("transfer", replica.incarnation, len(successors) * limits.RANK_DELAY)

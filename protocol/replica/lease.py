@@ -147,7 +147,8 @@ def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
     replica = turn.state.replicas.get(wanted.incarnation)
     if replica is None or (election := replica.process.election) is None or not replica.leads:
         return
-    record, requested = replica.record, turn.state.leases_requested
+    record = replica.record
+    requested = turn.state.leases_requested
     if record.quorum == 1:
         _grant(turn, [(replica, election)])
         return

@@ -16,7 +16,8 @@ def link(turn: Turn, replica: Replica) -> None:
     """Make the local history hold the origin of a generation that has not run here, and begin with
     it. The database can then be exported or forked without a wake, and the minority that the
     creation did not wait for gets its copy."""
-    record, generation = replica.record, replica.record.generation
+    record = replica.record
+    generation = replica.record.generation
     if not bootstrap.pending(replica) or generation.evicted or generation.origin == EMPTY:
         return
     turn.state.probes += 1

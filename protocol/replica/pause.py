@@ -72,7 +72,8 @@ def _pause_if_unused(turn: Turn, replica: Replica) -> None:
 def _may_pause(replica: Replica) -> bool:
     """Return whether nothing is under way that a check of the followers would not show. A candidate
     has no address at which it could be checked, and a pause would interrupt its copy."""
-    record, membership = replica.record, replica.membership
+    record = replica.record
+    membership = replica.membership
     copies = len(record.joined) < len(record.members) or membership.joining
     return replica.steady and membership.change is None and not copies
 

@@ -38,7 +38,8 @@ TIMERS = (
 def fire(turn: Turn, replica: Replica, event: str) -> None:
     """Send an event to :mod:`protocol.charts.process`, and cancel whatever belonged to the state
     that the process has left."""
-    state, incarnation = turn.state, replica.incarnation
+    state = turn.state
+    incarnation = replica.incarnation
     before = replica.process.state
     replica.process.state = turn.advance(PROCESS, before, event)
     if before == "none":
@@ -74,7 +75,8 @@ def reset_backoff(replica: Replica) -> None:
 
 def note_request(replica: Replica) -> None:
     """Note that a client waits for the next start, which therefore has priority and no backoff."""
-    replica.process.failures, replica.process.requested = 0, True
+    replica.process.failures = 0
+    replica.process.requested = True
 
 
 def note_creation(replica: Replica, at: int) -> None:
@@ -171,13 +173,16 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     _next_run(turn, replica)
     fire(turn, replica, "launch")
     own = _own(turn, replica)
-    record, creation = replica.record, replica.record.creation
-    node_id, replica.process.runs_as = record.node_id(own), own.join
+    record = replica.record
+    creation = replica.record.creation
+    node_id = record.node_id(own)
+    replica.process.runs_as = own.join
     replica.process.runs_in = record.generation.number
     sources = tuple(peer for peer in record.peers if peer != turn.me)
     first = replica.process.unstarted if mode == "bootstrap" else None
     who = creation.internal, creation.incarnation, replica.process.run
-    votes, incomplete = own.raft != 0, replica.membership.joining != 0
+    votes = own.raft != 0
+    incomplete = replica.membership.joining != 0
     start = Start(
         *who,
         mode,
@@ -279,7 +284,8 @@ def on_backoff(turn: Turn, replica: Replica) -> None:
 
 def remove(turn: Turn, replica: Replica) -> None:
     """Delete a discarded replica's rows and directory. Its process must have exited."""
-    incarnation, own = replica.incarnation, replica.membership
+    incarnation = replica.incarnation
+    own = replica.membership
     log = "partial" if own.lost or (own.joining and not own.copied) else "complete"
     log = "unstarted" if bootstrap.pending(replica) else log
     sealed.revoke(turn, replica)

@@ -110,7 +110,8 @@ def of_node(turn: Turn) -> list[Finding]:
 def without_response(turn: Turn, peer: Peer, *, connected: bool) -> Finding:
     """Return the finding for a live node that has not responded to a request for its status. It is
     only slow if it has a connection, and its next heartbeat is not overdue."""
-    view, interval = turn.state.peers.get(peer), turn.state.heartbeat_interval(peer)
+    view = turn.state.peers.get(peer)
+    interval = turn.state.heartbeat_interval(peer)
     if connected and view is not None and turn.now - view.last_seen <= interval * 3 // 2:
         detail = (
             f"It is connected, and sent a heartbeat {roughly(turn.now - view.last_seen)} ago. Its "
@@ -137,7 +138,8 @@ def _lost(state: NodeState) -> Iterator[Finding]:
         first = max(
             (group.example for group in lost), key=lambda it: bool({*it.peers} - state.retired)
         )
-        left, count = {*first.peers} - state.retired, size_of(lost)
+        left = {*first.peers} - state.retired
+        count = size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
         then = f"torpor drop {first.creation.label} frees its name, for the import of a backup"
         which = "--all" if count > 1 else first.creation.label
@@ -152,7 +154,8 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     groups = state.catalog.groups("active", "hibernating")
     groups = [group for group in groups if not quorum_lost(state, group.example)]
     for peer in down:
-        view, stopped = state.peers.get(peer), maintenance.expected(turn, peer)
+        view = state.peers.get(peer)
+        stopped = maintenance.expected(turn, peer)
         its = [group for group in groups if peer in group.example.peers]
         severity, detail = _shortfall(turn, down, its, peer)
         if not its and not state.catalog.per_node[peer]:
@@ -243,7 +246,8 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
         groups = state.catalog.groups("active", "hibernating")
         its = [group for group in groups if group.example.counts(peer)]
         its = [group for group in its if health.condition(turn, peer, group.example.wanted)]
-        age, then = turn.now - state.unhealthy[peer].since, "It gets no new replicas."
+        age = turn.now - state.unhealthy[peer].since
+        then = "It gets no new replicas."
         if its:
             then = f"{_have(size_of(its))} a replica there. {_replacement(turn, peer, its)}"
         needed = [
@@ -280,7 +284,8 @@ def _degraded(turn: Turn) -> Iterator[Finding]:
 
 
 def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
-    after, age = turn.state.config.replace_after, health.waited(turn, peer)
+    after = turn.state.config.replace_after
+    age = health.waited(turn, peer)
     if not health.most_are_healthy(turn):
         return "Nothing is replaced until a majority of the nodes is healthy."
     if _staying(turn, []) < min(group.example.wanted for group in groups):
@@ -309,7 +314,8 @@ def _staying(turn: Turn, down: list[Peer]) -> int:
 
 
 def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
-    state, known = turn.state, len(turn.state.known)
+    state = turn.state
+    known = len(turn.state.known)
     if known - len(down) < majority(known):
         summary = f"Only {known - len(down)} of {known} nodes are up, {majority(known)} are needed"
         then = "Nothing is created or replaced. Start the others, or check the network."
@@ -369,7 +375,8 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 def _versions(turn: Turn) -> Iterator[Finding]:
     """Report the nodes whose release does not fit, and what an upgrade waits for (P75)."""
-    state, own = turn.state, turn.state.versions
+    state = turn.state
+    own = turn.state.versions
     for peer, refused in state.refused.items():
         recent = turn.now - refused.at < limits.MISMATCH_SHOWN
         if (recent or peer in state.known) and (reason := mismatch(refused.versions, own)):
@@ -406,7 +413,8 @@ def _zones(turn: Turn) -> Iterator[Finding]:
         if any(zone and zones.count(zone) > 1 for zone in zones):
             shared.append((group, sorted(zone or "no zone" for zone in zones)))
     if shared:
-        count, (group, zones) = size_of(group for group, _ in shared), shared[0]
+        count = size_of(group for group, _ in shared)
+        (group, zones) = shared[0]
         then = "To move one, raise its number of replicas and then lower it again."
         if not any(len(zones) < more <= len(staying) for more in limits.REPLICA_COUNTS):
             then = "To move them, decommission a node of that zone, and then run that with --undo."
@@ -419,7 +427,8 @@ def _zones(turn: Turn) -> Iterator[Finding]:
 
 def quarantined(record: Record) -> Finding:
     """Return the finding for a database that has lost its name to another one (P15)."""
-    name, incarnation = record.creation.label, record.incarnation
+    name = record.creation.label
+    incarnation = record.incarnation
     detail = (
         f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
         f"{record.creation.internal}/{incarnation} on {' or '.join(record.peers)}. torpor drop "
@@ -460,7 +469,8 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     groups = [group for group in state.catalog.groups() if len(group.example.members) > 1]
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
         count = sum(map(len, sets))
-        severity, then = "warning", "Stop no further node until they are rebuilt."
+        severity = "warning"
+        then = "Stop no further node until they are rebuilt."
         for record in (state.records[min(keys)] for keys in sets):
             down = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
             if quorum_lost(state, record, (turn.me, *down)):
@@ -488,7 +498,9 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
 def _lost_promises(turn: Turn) -> Iterator[Finding]:
     """Report the databases for which this node will never learn what it had promised (P62). A live
     member that could report the promises would have done so at once."""
-    state, stuck, fellows = turn.state, list[Record](), set[Peer]()
+    state = turn.state
+    stuck = list[Record]()
+    fellows = set[Peer]()
     for incarnation, reported in sorted(state.forgotten.items()):
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
@@ -559,15 +571,14 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
 
 def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
     """Report a database for which most members have said that they have no replica."""
-    since, record = turn.now - 2 * limits.REBUILD_REPEAT_MAX, replica.record
+    since = turn.now - 2 * limits.REBUILD_REPEAT_MAX
+    record = replica.record
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
     without = tuple((replica.membership.absent | requesting) - {turn.me})
     if replica.needs_copy or not (without and quorum_lost(turn.state, record, without)):
         return None
-    summary, then = (
-        f"Most members of {record.creation.label} have no replica",
-        "If it stalls: torpor recover",
-    )
+    summary = f"Most members of {record.creation.label} have no replica"
+    then = "If it stalls: torpor recover"
     return Finding(
         "critical", "outnumbered", summary, f"{then} {record.creation.label}", databases=1
     )
@@ -576,7 +587,8 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
 def _short_of_voters(_turn: Turn, replica: Replica) -> Finding | None:
     """As the leader's node, report a database that has fewer voters than its record suggests. A
     member without data is left out, because its own node reports it."""
-    record, process = replica.record, replica.process
+    record = replica.record
+    process = replica.process
     if not process.leader or not process.voters_current or len(process.voters) >= record.wanted:
         return None
     voteless = [peer for peer in epochs.voteless(replica) if peer not in replica.membership.absent]
@@ -591,7 +603,8 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     """Report a damaged or missing replica of a database with one or two members. Such a replica is
     not given up automatically, because no quorum would be left. Neither is one that has diverged
     from its history."""
-    record, name = replica.record, replica.record.creation.label
+    record = replica.record
+    name = replica.record.creation.label
     if replica.error_cause == "data_diverged":
         summary = f"{name} lacks writes that its history has, and does not start on this node"
         then = (
@@ -614,7 +627,8 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
 
 
 def _diverged(replica: Replica) -> Finding:
-    name, peers = replica.record.creation.label, ", ".join(replica.record.peers)
+    name = replica.record.creation.label
+    peers = ", ".join(replica.record.peers)
     summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority is alike"
     then = "Strong reads show the leader's. Export it now, and import what is right elsewhere."
     return Finding("critical", "diverged", summary, then, databases=1)

@@ -150,7 +150,8 @@ def _rule(name: str) -> str:
 
 
 def _cddl_type(hint: Any, nested: dict[str, Any]) -> str:
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if origin is Literal:
         return "(" + " / ".join(f'"{value}"' for value in arguments) + ")"
     if origin in (Union, types.UnionType):

@@ -163,13 +163,15 @@ def node(state: NodeState, now: int) -> NodeView:
 
 
 def peers(state: NodeState, now: int) -> tuple[PeerStatus, ...]:
-    turn, members = Turn(state, now), state.catalog.per_node
+    turn = Turn(state, now)
+    members = state.catalog.per_node
     return tuple(_peer(turn, peer, members[peer]) for peer in state.known)
 
 
 def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     view = turn.state.peers.get(peer)
-    me, versions = peer == turn.me, upgrade.announced(turn.state, peer)
+    me = peer == turn.me
+    versions = upgrade.announced(turn.state, peer)
     kind, reason = _condition(turn, peer)
     running = load(turn, peer)
     return PeerStatus(

@@ -85,7 +85,8 @@ def wait(
     adds a pause before the retry, for cases in which only an attempt shows whether other nodes have
     room. The pause has jitter, because two creations can each take the last slot of one node, and
     both fail."""
-    state, waits = turn.state, turn.state.room_waits
+    state = turn.state
+    waits = turn.state.room_waits
     pause = 0
     if back_off:
         jitter = int(derived(state.entropy, "room", name, turn.now, size=4), 16)

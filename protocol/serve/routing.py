@@ -156,7 +156,8 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     """Repeat the wake intent, because the intent or its result may have been lost. At the deadline
     the clients are rejected, unless the members' nodes are full, in which case the clients wait for
     a slot."""
-    seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
+    seeking = turn.state.seeking[incarnation]
+    record = turn.state.records[incarnation]
     if turn.now < seeking.deadline:
         _seek_on(turn, record, seeking)
         return
@@ -165,7 +166,8 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     live = [hop.peer for hop in gateways(turn, record)]
     if asleep and all(turn.state.peers[peer].full for peer in live):
         detail = f"its members have reached max_databases, and none has woken it: {', '.join(live)}"
-        creation, waiters = record.creation, end_wait(turn, incarnation)
+        creation = record.creation
+        waiters = end_wait(turn, incarnation)
         room.wait(turn, creation.app, creation.name, waiters, ("max-databases", detail))
         return
     problem: Problem = "wake-timeout" if asleep else "members-unheard"

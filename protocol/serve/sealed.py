@@ -74,7 +74,8 @@ def permit(turn: Turn, replica: Replica, worker: int) -> None:
     """Let this worker read the copy, which was proven current after its request (P35)."""
     if worker not in turn.state.workers:
         return
-    readers, creation = replica.gate.readers, replica.record.creation
+    readers = replica.gate.readers
+    creation = replica.record.creation
     readers.admit(worker)
     copy = (replica.incarnation, replica.internal, readers.generation)
     seal = held(replica)
@@ -150,7 +151,8 @@ def suspend(turn: Turn, replica: Replica) -> None:
     seal, the readers may return once that start has begun."""
     retry = is_pristine(replica)
     end_current(turn, replica, retry=retry)
-    readers, creation = replica.gate.readers, replica.record.creation
+    readers = replica.gate.readers
+    creation = replica.record.creation
     for worker in readers.close():
         copy = (replica.incarnation, replica.internal, readers.generation)
         turn.act(SealedCopy(worker, creation.app, creation.name, *copy, retry=retry))

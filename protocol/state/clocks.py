@@ -41,11 +41,14 @@ class Context:
         runs = self._runs.setdefault(dot.store, [])
         at = bisect_right(runs, (dot.n, dot.n))
         first = last = dot.n
-        before, after = at, at
+        before = at
+        after = at
         if at > 0 and runs[at - 1][1] == dot.n - 1:
-            first, before = runs[at - 1][0], at - 1
+            first = runs[at - 1][0]
+            before = at - 1
         if at < len(runs) and runs[at][0] == dot.n + 1:
-            last, after = runs[at][1], at + 1
+            last = runs[at][1]
+            after = at + 1
         runs[before:after] = [(first, last)]
         return True
 

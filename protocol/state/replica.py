@@ -449,7 +449,8 @@ class Replica:
         member, that member cannot lead alone once this one has a vote, so this one continues the
         copy that it has begun. A candidate beside two members has no vote, and cannot start without
         them."""
-        stamps, joining = [member.join for member in self.record.joined], self.membership.joining
+        stamps = [member.join for member in self.record.joined]
+        joining = self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
         return self.membership.lost in ("missing", "damaged") and not alone

@@ -268,7 +268,8 @@ def decoder(kind: Any, interns: bool = False) -> Decode:
     because every database repeats the ids and hosts of its members."""
     if _is_class(kind):
         return _class_decoder(kind, interns)
-    origin, arguments = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    arguments = get_args(kind)
     if origin is Literal:
         allowed = {argument: argument for argument in arguments}
         return lambda v: (

@@ -172,7 +172,8 @@ async def _until_all_ended(
     each node's directory, the command that starts it with the address and the key of this run."""
     while True:
         node = nodes.pop(await first_ended(nodes))
-        place, code = node.data.parent, node.process.returncode
+        place = node.data.parent
+        code = node.process.returncode
         ended = f"{place.name} has ended, exit code {code}; see {place / 'node.log'}"
         if not nodes:
             raise NodeDidNotStart(ended)

@@ -310,7 +310,8 @@ class Worker:
     def _listeners(self, parts: Components, config: WorkerConfig) -> list[Listener]:
         """Return the listener for clients, and the one for other gateways if the node has passed
         its socket."""
-        limit, handler = config.client_connections, with_cors(parts.gateway.client, config.origins)
+        limit = config.client_connections
+        handler = with_cors(parts.gateway.client, config.origins)
 
         def connect(owner: Owner) -> Connection:
             connection = Connection(handler, config.client_timeout_s, owner)
@@ -366,7 +367,8 @@ class Worker:
         match frame:
             case WorkerConfig():
                 clock.CURRENT.get().estimate = frame.time
-                self._storage.takes_writes, self._storage.full = frame.writes, frame.full
+                self._storage.takes_writes = frame.writes
+                self._storage.full = frame.full
                 self._storage.limits = frame.limits
                 self._storage.short_of_disk = frame.short_of_disk
                 if not frame.awaits_sets:
@@ -545,7 +547,8 @@ def main() -> int:
     options.add_argument("--listen", type=int, required=True)
     options.add_argument("--internal", type=int)
     given = options.parse_args()
-    channel, listener = socket.socket(fileno=given.channel), socket.socket(fileno=given.listen)
+    channel = socket.socket(fileno=given.channel)
+    listener = socket.socket(fileno=given.listen)
     internal = None if given.internal is None else socket.socket(fileno=given.internal)
     channel.setblocking(False)
     # Each client, each database and each gateway takes a descriptor. The default limit of a shell

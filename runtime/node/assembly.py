@@ -186,8 +186,11 @@ class _Process(Service):
         return confinement_problems()
 
     def status_fields(self) -> dict[str, Any]:
-        means, config, network = self.means, self.node.state.config, self.node.network
-        beat, sent = self.executor.heartbeat, self.executor.sent
+        means = self.means
+        config = self.node.state.config
+        network = self.node.network
+        beat = self.executor.heartbeat
+        sent = self.executor.sent
         return {
             "version": __version__,
             "pid": os.getpid(),
@@ -210,9 +213,12 @@ def engine_config(means: Prerequisites) -> Config:
     """Return the settings that concern the engine, with durations in microseconds instead of
     seconds. Bootstrap peers are not *known* yet: each becomes known by its first heartbeat, so a
     misconfigured peer never counts in a majority."""
-    settings, peer = means.settings, means.identity.peer
-    database, advertise = settings.database, settings.node.advertise_host
-    query, wake = settings.gateway.query_timeout, settings.gateway.wake_timeout
+    settings = means.settings
+    peer = means.identity.peer
+    database = settings.database
+    advertise = settings.node.advertise_host
+    query = settings.gateway.query_timeout
+    wake = settings.gateway.wake_timeout
     return Config(
         peer=peer,
         host=advertised_host(means.listen, advertise),
@@ -253,7 +259,8 @@ async def assemble(
         runtime.node.workers.bind.GatewayFailed: One of the node's ports is taken, or an
             issuer's key cannot be used.
     """
-    settings, data_dir = means.settings, means.directories.data_dir
+    settings = means.settings
+    data_dir = means.directories.data_dir
     platform = means.platform
     certificate = certificates.provide(
         data_dir / DIRECTORY, means.identity.secret, means.identity.peer
@@ -379,7 +386,8 @@ async def assemble(
     )
     usage = add_statistics(node, engine)
     gateway.served = usage.served
-    started, inherited = clock.microseconds(), tuple(saved.inherited(settings))
+    started = clock.microseconds()
+    inherited = tuple(saved.inherited(settings))
 
     def profile() -> Profile:
         # The cluster's time is not known at the start, so the start is dated afterwards.
@@ -527,14 +535,17 @@ def _public_tls(gateway: GatewaySettings, ca: ClusterCa, host: str) -> PublicTls
         domain = [gateway.domain, f"*.{gateway.domain}"] if gateway.domain else []
         bound_to = {gateway.listen.host} - {"0.0.0.0", "::"}  # noqa: S104 (compared with)
         return IssuedTls(ca, [host, *bound_to, *gateway.tls_names, *domain])
-    certificate, key = gateway.tls_certificate, gateway.tls_key
+    certificate = gateway.tls_certificate
+    key = gateway.tls_key
     return None if certificate is None or key is None else PublicTls(certificate, key)
 
 
 async def _join_server(
     means: Prerequisites, engine: Node, ca: ClusterCa, audit: AuditLog
 ) -> JoinServer | None:
-    settings, keyring, config = means.settings, means.identity.keyring, engine.state.config
+    settings = means.settings
+    keyring = means.identity.keyring
+    config = engine.state.config
     if settings.node.join_listen is None:
         return None
 

@@ -44,7 +44,8 @@ def short_pauses(databases: Callable[[], int]) -> Generator[None]:
             return
         survivors = len(gc.get_objects(_OLDEST))
         if thawed:
-            needed, thawed = survivors, False
+            needed = survivors
+            thawed = False
         if survivors <= SURVIVORS:
             return
         gc.freeze()
@@ -52,7 +53,8 @@ def short_pauses(databases: Callable[[], int]) -> Generator[None]:
         most = max(2 * needed, SLACK + PER_DATABASE * databases())
         if frozen > most and (frozen := gc.get_freeze_count()) > most:
             gc.unfreeze()
-            frozen, thawed = 0, True
+            frozen = 0
+            thawed = True
 
     before = gc.get_threshold()
     gc.set_threshold(*_THRESHOLDS)

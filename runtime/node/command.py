@@ -191,7 +191,8 @@ def _parser() -> argparse.ArgumentParser:
 def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool) -> int:
     use_one_arena()
     notify_socket = systemd.take_socket()
-    binary, history_secret = _rqlited(settings), _history_secret(settings)
+    binary = _rqlited(settings)
+    history_secret = _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
     new = not directories.data_dir.joinpath(FILE).exists()

@@ -369,7 +369,8 @@ class Executor:
 
     async def _materialize(self, action: effects.Start, path: Path) -> None:
         """Begin the generation in this node's history, and write its origin to ``path``."""
-        generation, histories = action.generation, self._histories
+        generation = action.generation
+        histories = self._histories
         try:
             await histories.fetch(action.incarnation, generation, action.sources)
             self._archiver.begin(action.internal, action.incarnation, generation)
@@ -476,7 +477,9 @@ class Executor:
         )
 
     async def _read_contents(self, action: effects.Contents, run: Run) -> None:
-        applied, digest, detail = 0, b"", ""
+        applied = 0
+        digest = b""
+        detail = ""
         try:
             # A snapshot moves pages from the WAL to the database file, so a digest taken meanwhile
             # would match neither state.
@@ -487,9 +490,11 @@ class Executor:
                 )
                 # The index only grows, so if it is still the same, nothing was applied meanwhile.
                 if await run.applied_index(PROBE_TIMEOUT) != applied:
-                    digest, detail = b"", "something was written meanwhile"
+                    digest = b""
+                    detail = "something was written meanwhile"
         except (contents.Unreadable, RqliteError, OSError) as error:
-            digest, detail = b"", str(error)
+            digest = b""
+            detail = str(error)
             log.warning("replica not compared", database=action.internal, because=detail)
         who = (action.incarnation, action.run)
         self._report(inputs.ContentsRead(0, *who, applied, digest, detail))
@@ -525,7 +530,9 @@ class Executor:
 
     async def _archive(self, action: effects.Archive) -> None:
         who = (action.internal, action.incarnation, action.generation)
-        through, last_write, error = action.through, 0, ""
+        through = action.through
+        last_write = 0
+        error = ""
         try:
             if action.request:
                 archive = self._archiver.archive_committed
@@ -552,7 +559,8 @@ class Executor:
             log.warning("generation not begun", database=action.internal, because=str(error))
 
     async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
-        who, end = (action.internal, action.incarnation, action.generation), None
+        who = (action.internal, action.incarnation, action.generation)
+        end = None
         try:
             end = await self._archiver.log_end(*who)
         except (HistoryError, OSError) as error:
@@ -561,7 +569,8 @@ class Executor:
 
     async def _upload(self, action: effects.Upload) -> None:
         assert self._bucket is not None, "only with Config.bucket"
-        reached, error = None, ""
+        reached = None
+        error = ""
         try:
             reached = await self._bucket.upload(action)
         except (HistoryError, OSError) as failure:

@@ -126,7 +126,8 @@ class Ring:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             self._make_room(len(data), FILES - 1)
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
-            self._descriptor, self._number = os.open(self.path(number), flags, 0o600), number
+            self._descriptor = os.open(self.path(number), flags, 0o600)
+            self._number = number
             self._sizes[number] = 0
         self._make_room(len(data), FILES)
         rest = memoryview(data)
@@ -218,7 +219,8 @@ class Recorder:
                 self._stop(str(self._ring.failure))
             if self.steps:
                 step_us = round(self.spent / self.steps / 1e3, 1)
-                left_out, written = self.left_out, self._ring.written
+                left_out = self.left_out
+                written = self._ring.written
                 log.info(
                     "recorded",
                     steps=self.steps,
@@ -319,7 +321,8 @@ class Recorder:
             )
             return
         self._number += 1
-        self._writer, self._size = recording.Writer(), 0
+        self._writer = recording.Writer()
+        self._size = 0
         self._append(self._writer.begin(header, state))
 
     def _add(self, step: bytes) -> bool:

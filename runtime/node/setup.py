@@ -97,7 +97,8 @@ def init(
         Exception: One of :data:`runtime.node.command.WILL_NOT_START`, with a text of one line.
     """
     settings = _settings(config, changes)
-    host, data_dir = _host(settings), settings.node.data_dir
+    host = _host(settings)
+    data_dir = settings.node.data_dir
     check_owner(data_dir)
     token = Token.parse(preshared)
     if (preshared or peers) and not (token and token.is_preshared):
@@ -106,7 +107,8 @@ def init(
         settings = _check_repetition(config, changes, options)
         text = f"torpor: {data_dir} has its cluster already\n"
     elif token and peers and (joined := _join_any(config, changes, peers, token)):
-        settings, text = load(config, changes, saved=True), joined
+        settings = load(config, changes, saved=True)
+        text = joined
     else:
         if config is None and not settings.node.advertise_host and Address(host, 0).local:
             raise NotFounded(
@@ -115,13 +117,16 @@ def init(
             )
         founder = _Founder(config, changes, options, advance, settings)
         command.found(settings, founder.prepare)
-        settings, lines = founder.settings, [*founder.report, f"founded a cluster in {data_dir}"]
+        settings = founder.settings
+        lines = [*founder.report, f"founded a cluster in {data_dir}"]
         text = "".join(f"torpor: {line}\n" for line in lines)
     _keep(data_dir, token)
     if starts and token is None:
         return text
-    who, at = identity.load(data_dir), settings.node.join_listen
-    ca, made = _ca(who), None
+    who = identity.load(data_dir)
+    at = settings.node.join_listen
+    ca = _ca(who)
+    made = None
     if at is not None and at.port and token is None:
         made = invitation(ca, who.keyring.current.key, Address(host, at.port))
     return text + instructions(settings, ca, made, Address(host, settings.gateway.listen.port))
@@ -133,7 +138,8 @@ def _check_repetition(
     """Return the settings of a node that is set up already. Raises :class:`NotFounded` if the
     options demand something that its cluster does not have, because they would be ignored."""
     settings = load(config, changes, saved=True)
-    data_dir, url = settings.node.data_dir, settings.history.url
+    data_dir = settings.node.data_dir
+    url = settings.history.url
     if options.source is not None:
         raise NotFounded(
             f"a cluster was founded in {data_dir} already, and nothing was restored; use `torpor "
@@ -157,7 +163,8 @@ def _join_any(
     """Join the cluster of one of these machines, and return what to print. Return an empty string
     if this machine has to found it. Raises :class:`NotJoined`."""
     settings = _settings(config, changes)
-    host, listen = _host(settings), settings.node.join_listen
+    host = _host(settings)
+    listen = settings.node.join_listen
     if listen is None:
         raise NotJoined("--peer needs the setting node.join_listen")
     command.check_machine(settings)
@@ -207,7 +214,8 @@ class _Founder:
         return founding
 
     def _restore(self, url: str) -> Founding:
-        options, data_dir = self.options, self.settings.node.data_dir
+        options = self.options
+        data_dir = self.settings.node.data_dir
         if (file := options.secret_file or self.settings.history.secret_file) is None:
             raise NotFounded("--from needs --secret-file, the old cluster's history secret")
         try:
@@ -215,7 +223,8 @@ class _Founder:
         except Rejected:
             forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
             raise NotFounded(f"--at takes {forms}") from None
-        source, who = backup.locate(url, Secret.read(file)), identity.load(data_dir)
+        source = backup.locate(url, Secret.read(file))
+        who = identity.load(data_dir)
 
         def settle(profile: Profile | None) -> rebuild.Successor:
             inherited, notices = saved.restored(() if profile is None else profile.settings)
@@ -240,12 +249,14 @@ class _Founder:
 
     def _settle(self, inherited: list[str], old_url: str) -> Prefix | None:
         """Choose the bucket, and save the settings. Returns the new cluster's prefix, if any."""
-        options, history = self.options, self.settings.history
+        options = self.options
+        history = self.settings.history
         data_dir = self.settings.node.data_dir
         url = bucket_url(options.bucket) if options.bucket else history.url or old_url
         if history.url and (options.no_backup or url != history.url):
             raise NotFounded(f"the settings have history.url: {history.url}, against your options")
-        learned, prefix = [*inherited], None
+        learned = [*inherited]
+        prefix = None
         if options.no_backup or not url:
             self.report.append("this cluster has no backup")
         else:
@@ -254,7 +265,8 @@ class _Founder:
                 raise NotFounded("--bucket needs --secret-file, which is created if it is missing")
             if not old_url and not file.exists():
                 _write_secret(file, secrets.token_bytes(KEY_BYTES))
-            secret, cluster = Secret.read(file), identity.cluster_id(identity.load(data_dir).secret)
+            secret = Secret.read(file)
+            cluster = identity.cluster_id(identity.load(data_dir).secret)
             prefix = Prefix(Objects(url, cluster, secret))
             self.report.append(f"this cluster backs itself up to {url}/{cluster}")
             self.report.append(f"only {file} decrypts that, so keep a copy on another machine")
@@ -285,7 +297,8 @@ def _write_secret(file: Path, joined_keys: bytes) -> None:
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:
     """Join the cluster of the node at ``url`` with the token ``text``. If this machine has done so
     before, the token may be empty or expired. Otherwise as :func:`init`."""
-    settings, token = _settings(config, changes), Token.parse(text)
+    settings = _settings(config, changes)
+    token = Token.parse(text)
     data_dir = settings.node.data_dir
     check_owner(data_dir)
     if (token or not text) and _has_cluster(data_dir):

@@ -41,6 +41,7 @@ def check_row(stored: ClusterVersion) -> None:
 
 def write(data_dir: Path, row: ClusterVersion) -> None:
     """Make the file say ``row``, durably. Raises OSError."""
-    path, text = data_dir / FILE, msgspec.json.encode(row) + b"\n"
+    path = data_dir / FILE
+    text = msgspec.json.encode(row) + b"\n"
     if not path.exists() or path.read_bytes() != text:
         write_atomic(path, text)

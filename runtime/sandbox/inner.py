@@ -53,7 +53,8 @@ class InnerFile(File):
     :class:`~runtime.common.pages.vfs.NoRoom`. Closing it closes ``outer``."""
 
     def __init__(self, outer: OuterFile, scratch: Scratch) -> None:
-        self.outer, self._scratch = outer, scratch
+        self.outer = outer
+        self._scratch = scratch
         self.head: int | None = None
         """The head of the stored contents that this file shows, or None before the first
         refresh."""
@@ -131,7 +132,8 @@ class InnerFile(File):
             self._counter = self._cached[1]
         else:
             self._counter = _after(self._counter)
-        self.head, self._cached = head, None
+        self.head = head
+        self._cached = None
 
     def discard(self, head: int | None = None) -> None:
         """Discard this file's own writes. If they were sent to the replicas, ``head`` is their new
@@ -142,7 +144,8 @@ class InnerFile(File):
         self._cached = None if head is None else (head, counter)
         self._counter = _after(max(counter, self._counter))
         self._written.xClose()
-        self._written, self._offsets = TemporaryFile(self._scratch), {}
+        self._written = TemporaryFile(self._scratch)
+        self._offsets = {}
         self._count = self._stored_count
 
     def _page(self, number: int) -> bytes:
@@ -160,7 +163,8 @@ class InnerFile(File):
             raise self._scratch.failure
         if not self._offsets:
             return
-        count, stored_count = self._count, self._stored_count
+        count = self._count
+        stored_count = self._stored_count
         first = self._page(1)
         assert not count or (first[16:21], layout.page_count(first)) == (_LAYOUT, count)
         free, was_free = self._freelists()
@@ -277,10 +281,13 @@ def _normalized(number: int, page: bytes) -> bytes:
 def _difference(number: int, old: bytes, new: bytes) -> Edits:
     """Return the edits for one page. They cover its changed ranges, or the whole page if the ranges
     are many or large."""
-    at, checksum = number * PAGE, layout.checksum(number, new)
+    at = number * PAGE
+    checksum = layout.checksum(number, new)
     differing = int.from_bytes(old[:USABLE], "little") ^ int.from_bytes(new, "little")
     mask = differing.to_bytes(USABLE, "little") + _GAP
-    edits, size, end = {at + USABLE: checksum + old[USABLE:]}, 0, 0
+    edits = {at + USABLE: checksum + old[USABLE:]}
+    size = 0
+    end = 0
     while change := _find_change(mask, end):
         begin = change.start()
         end = mask.find(_GAP, begin)

@@ -148,7 +148,8 @@ class Table:
     def _check_origin(self, rows: list[int], first: int, count: int) -> None:
         """Check that after a restore the rows of the restored position come first, and that no
         other write from before the restore appears (H3)."""
-        origin, undone = self._lineage.rows, self._lineage.undone
+        origin = self._lineage.rows
+        undone = self._lineage.undone
         if not origin and not undone:
             return
         same = count >= len(origin) and tuple(rows[first : len(origin)]) == origin[first:]
@@ -157,7 +158,9 @@ class Table:
             raise Violation("H3", f"{what}, and was restored to {list(origin)}")
 
     def _check_rows(self, count: int) -> None:
-        rows, where, sent = self._rows, self._where, self.sent
+        rows = self._rows
+        where = self._where
+        sent = self.sent
         for row in range(self._checked, count):
             value = rows[row]
             if value not in sent:
@@ -188,7 +191,10 @@ class Table:
                 )
         self._due = deque([*self._confirmed, *self._due])
         self._confirmed.clear()
-        self._rows, self._checked, self._where, self._high = rows, 0, {}, []
+        self._rows = rows
+        self._checked = 0
+        self._where = {}
+        self._high = []
 
     def _older_read(self, count: int, begun: int) -> None:
         """Check a read that later reads have overtaken. It must show the writes that had been
@@ -277,7 +283,8 @@ class History(Answers):
             former.failed_at = now
         elif former.dropped_at is None:
             # The first success counts, even if another operator's drop has failed meanwhile.
-            former.dropped_at, former.failed_at = now, None
+            former.dropped_at = now
+            former.failed_at = None
 
     def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
         self.acknowledged += 1
@@ -303,7 +310,8 @@ class History(Answers):
     def _of(self, source: Source, at: int) -> Table:
         """Return the table of the incarnation and generation that have answered. ``at`` is the time
         at which the query began, or the time up to which a sealed copy is current."""
-        tables, lineage = self._tables_of(source[0], at), self._generations.lineage(*source, at)
+        tables = self._tables_of(source[0], at)
+        lineage = self._generations.lineage(*source, at)
         if lineage.first not in tables:
             tables[lineage.first] = Table(self.database, self.sent, lineage)
         return tables[lineage.first]

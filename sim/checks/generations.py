@@ -276,7 +276,8 @@ class Generations:
     def _chosen(self, machine: Site, record: Record) -> None:
         """Check that a majority of the old members has accepted the generation that this record
         publishes (H4)."""
-        incarnation, generation = record.incarnation, record.generation
+        incarnation = record.incarnation
+        generation = record.generation
         accepted = self._accepted[incarnation, generation.number]
         lists = self._lists[incarnation, generation.number - 1]
         # A coordinator whose own acceptance comes last publishes in the same step.
@@ -289,7 +290,8 @@ class Generations:
                 raise Violation("H4", f"{machine.name} publishes {generation} without a majority")
 
     def _held(self, machine: Site, record: Record) -> None:
-        incarnation, generation = record.incarnation, record.generation
+        incarnation = record.incarnation
+        generation = record.generation
         holders = [
             site.peer
             for site in machine.sites.values()
@@ -337,10 +339,12 @@ class Generations:
         replaced (H4)."""
         intact = not any(site.lost_data for site in cluster)
         for key in self._ended:
-            machine, end = next(iter(cluster)), self._published[key].end
+            machine = next(iter(cluster))
+            end = self._published[key].end
             self._complete(machine, key)
             assert end is not None
-            incarnation, successor = key[0], self._published.get((key[0], key[1] + 1))
+            incarnation = key[0]
+            successor = self._published.get((key[0], key[1] + 1))
             if not intact or incarnation not in records or successor is None:
                 continue
             if successor.lineage.first != key[1] + 1:

@@ -39,7 +39,8 @@ def check_evict(machine: Site, action: Evict) -> None:
 def check_evicted(machine: Site, record: Record) -> None:
     """Check that the bucket really has the origin of a generation whose record says that it is
     evicted (H7)."""
-    generation, bucket = record.generation, machine.world.bucket
+    generation = record.generation
+    bucket = machine.world.bucket
     origin = generation.origin
     linked = bucket.history(record.incarnation).origin_rows(origin) is not None
     if not linked and not bucket.history(origin.history).holds(origin.position, origin.term):
@@ -90,7 +91,8 @@ def bucket_lacks(world: World) -> str:
     database never sleeps and so never uploads its log."""
     for cluster in world.clusters.values():
         for record in _promised(cluster):
-            generation, stored = record.generation, world.bucket.history(record.incarnation).copy()
+            generation = record.generation
+            stored = world.bucket.history(record.incarnation).copy()
             ledger = world.groups.ledgers.get((record.incarnation, generation.number), {})
             if generation.evicted and not ledger:
                 continue  # :func:`check_evicted` has checked its origin
@@ -154,7 +156,8 @@ def _check_cuts(machine: Machine) -> None:
 
 
 def _check_restorable(world: World, cluster: list[Machine], record: Record) -> None:
-    incarnation, generation = record.incarnation, record.generation
+    incarnation = record.incarnation
+    generation = record.generation
     ledger = world.groups.ledgers.get((incarnation, generation.number), {})
     places = History()
     places.merge(world.bucket.history(incarnation))

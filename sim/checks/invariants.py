@@ -63,7 +63,8 @@ class Checks:
     def __init__(self) -> None:
         self.quorums = Quorums()
         self.generations = Generations()
-        self.before, self.restoring = self.generations.before, self.generations.restoring
+        self.before = self.generations.before
+        self.restoring = self.generations.restoring
         self.asleep = False
         """Whether all databases hibernate and all faults are over. While this is set, any activity
         is a violation."""
@@ -323,7 +324,8 @@ class Checks:
             if key[1].coordinator != machine.name
         }
         if machine.disk.rolled_back and (identity := machine.disk.rows.get("identity")):
-            store, replicas = wire.decode_row(identity).store, machine.disk.directories
+            store = wire.decode_row(identity).store
+            replicas = machine.disk.directories
             self._restored |= {
                 (key, store) for key, replica in replicas.items() if replica.rolled_back
             }

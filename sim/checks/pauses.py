@@ -74,7 +74,8 @@ def _stuck(world: World) -> list[str]:
         members = [member for member in group.running.values() if not member.stop_reason]
         if not group.replicated or not members or not group.quorum(members[0]):
             continue
-        internal, machine = members[0].start.internal, world.machines[members[0].host.name]
+        internal = members[0].start.internal
+        machine = world.machines[members[0].host.name]
         cluster = world.clusters[machine.settings.config.cluster]
         if data_loss.directory(cluster) or data_loss.replicas(world, cluster, internal):
             continue

@@ -198,7 +198,8 @@ class Quorums:
 
     def _require_epoch(self, state: NodeState, incarnation: str, epoch: int, what: str) -> None:
         """Require that a majority of the members has durably promised this epoch to this node."""
-        me, record = state.config.peer, self._record(state, incarnation)
+        me = state.config.peer
+        record = self._record(state, incarnation)
         given = self._promised[incarnation, epoch, me, record.generation.number]
         # A member that joins in this epoch had no vote when it was promised.
         voters = [
@@ -221,7 +222,8 @@ class Quorums:
         self._successors.add((record.incarnation, record.version))
 
     def _vote(self, _machine: Site, state: NodeState, vote: SleepVote) -> None:
-        me, key = state.config.peer, (vote.incarnation, vote.epoch)
+        me = state.config.peer
+        key = (vote.incarnation, vote.epoch)
         if vote.granted:
             self._votes[key].add(me)
         elif vote.absent:
@@ -262,12 +264,14 @@ class Quorums:
         """Check the commit of a sleep. It needs the votes of a majority, and of all members that
         have been live since the proposal (P31). If it has an index, all members must have voted and
         applied that index (P34)."""
-        me, key = state.config.peer, (commit.incarnation, commit.epoch)
+        me = state.config.peer
+        key = (commit.incarnation, commit.epoch)
         replica = state.replicas[commit.incarnation]
         voted = set(self._votes[key])
         if commit.epoch in (replica.vote, replica.stopping):
             voted.add(me)
-        peers, turn = replica.record.peers, Turn(state, machine.clock())
+        peers = replica.record.peers
+        turn = Turn(state, machine.clock())
         missing = [
             peer for peer in self._live_at_proposal.get(key, ()) if liveness.is_live(turn, peer)
         ]
@@ -352,7 +356,8 @@ class Quorums:
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """Count a drop's coordinator as prepared if its own rqlited was the last to exit. The
         coordinator then prepares and commits in one step, and stores only the drop."""
-        me, incarnation = state.config.peer, record.incarnation
+        me = state.config.peer
+        incarnation = record.incarnation
         if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
                 if (begun, holder) == (incarnation, me):
@@ -382,8 +387,10 @@ class Quorums:
 
     def _write(self, _machine: Site, state: NodeState, update: RecordUpdate) -> None:
         """Check a record that this node wrote itself, when it is sent for the first time."""
-        record, me = update.record, state.config.peer
-        version, key = record.version, (record.incarnation, record.version)
+        record = update.record
+        me = state.config.peer
+        version = record.version
+        key = (record.incarnation, record.version)
         if version[:2] == (1, 1) and key not in self._written:
             self._written.add(key)
             self._confirm(state, record)
@@ -409,7 +416,9 @@ class Quorums:
     def stops(self, state: NodeState, replica: Replica) -> None:
         """Check that a member stops only for a sleep that it has voted for or that is recorded, and
         only if it has promised no newer epoch (P32, P33)."""
-        me, epoch, version = state.config.peer, replica.stopping, replica.record.version
+        me = state.config.peer
+        epoch = replica.stopping
+        version = replica.record.version
         self._stopped_for[me, state.store, replica.incarnation] = epoch
         recorded = replica.record.phase == "hibernating" and version.epoch == epoch
         voted = replica.epochs.promise.holder == me or me in self._votes[replica.incarnation, epoch]

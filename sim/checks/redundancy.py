@@ -64,7 +64,8 @@ def _shortfalls(world: World) -> Iterator[str]:
 def _holds(world: World, machine: Machine, state: NodeState, record: Record) -> bool:
     """Return whether this machine could vote and serve the database, without a copy from another
     member."""
-    member, replica = record.member(machine.peer), state.replicas.get(record.incarnation)
+    member = record.member(machine.peer)
+    replica = state.replicas.get(record.incarnation)
     if member is None or not member.raft or replica is None or replica.needs_copy:
         return False
     generation = record.generation

@@ -204,7 +204,8 @@ def together(seed: int, nodes: int = 0) -> Scenario:
 
 def _traffic_somewhere(rng: Random, machines: Machines) -> Traffic:
     at = FORMED + rng.randrange(0, 50_000) * MS
-    database, node = rng.choice(DATABASES[:2]), rng.choice(machines.names)
+    database = rng.choice(DATABASES[:2])
+    node = rng.choice(machines.names)
     writes = rng.choice((0.0, 0.5, 1.0))
     if rng.random() < 0.6:
         every = rng.choice((50, 300, 900, 3000)) * MS

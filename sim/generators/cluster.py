@@ -180,10 +180,8 @@ def _sessions(rng: Random, node: str, database: str) -> Traffic:
                 database, at, node, ENDS, rng.choice((1, 5)) * limits.SECOND, writes=writes
             )
         case 3 | 4 | 5:
-            every, queries = (
-                rng.choice((2500, 4000, 7000, 15_000)) * MS,
-                rng.choice((1, 3, 20)),
-            )
+            every = rng.choice((2500, 4000, 7000, 15_000)) * MS
+            queries = rng.choice((1, 3, 20))
             return Traffic(
                 database,
                 at,

@@ -164,7 +164,8 @@ def _split_join(
     """
     early = list(names[: -len(late)])
     side = tuple(sorted(rng.sample(early, len(early) // 2 + 1)))
-    away, others = side[0], [name for name in names if name not in side]
+    away = side[0]
+    others = [name for name in names if name not in side]
     name = rng.randrange(1, NAMES // 2)
     clients[name : name + 2] = [[away, rng.choice(others)] for _ in range(2)]
     return joining_apart(rng, late, side, FORMED + name * APART)

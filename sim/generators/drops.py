@@ -70,7 +70,8 @@ def _isolation(rng: Random, names: tuple[str, ...]) -> Fault:
     node = rng.choice((node, names[0]))
     at = rng.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
     lasts = rng.choice((8, 30, 35, 40)) * SECOND
-    verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))
+    verb = rng.choice(("hold", "partition"))
+    way = rng.choice(("both", "both", "out", "in"))
     kinds = [
         Fault("pause", "node", at, node, lasts=lasts),
         Fault(verb, way, at, node, lasts=lasts, side=(node,)),

@@ -139,7 +139,8 @@ def _failed_statements(rng: Random) -> Scenario:
     comparison before a seal finds it (P38). No process is killed, because clients would read that
     replica if it led: the model has neither checksums nor the check against the log."""
     machines = _machines(rng, 3, 3)
-    at, node = FIRST_QUERY + rng.randrange(3000) * MS, rng.choice(machines.names)
+    at = FIRST_QUERY + rng.randrange(3000) * MS
+    node = rng.choice(machines.names)
     return Scenario(
         "one member skips statements",
         machines=machines,

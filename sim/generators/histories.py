@@ -40,9 +40,12 @@ def scenario(seed: int) -> Scenario:
         bucket=rng.random() < 0.85,
         evict_after=rng.choice((0, 1, 3, 8)) * SECOND,
     )
-    databases, faults = [DATABASE], list[Fault]()
+    databases = [DATABASE]
+    faults = list[Fault]()
     for number in range(rng.choice((0, 1, 3))):
-        source, node, age = rng.choice(databases), rng.choice(names), rng.choice((0, 0, 300, 9000))
+        source = rng.choice(databases)
+        node = rng.choice(names)
+        age = rng.choice((0, 0, 300, 9000))
         databases.append(into := f"{DATABASE}{number}")
         faults.append(Fault("fork", "database", _when(rng), node, source, age * MS, into=into))
     for make, counts in ((creations.fault, (0, 2, 8)), (creations.lost_message, (0, 6, 20))):
@@ -72,7 +75,8 @@ def _when(rng: Random) -> int | Moment:
 
 
 def _bucket(rng: Random) -> Fault:
-    kind, lasts = rng.choice(("down", "slow", "unanswered")), rng.choice((300, 4000, 20_000)) * MS
+    kind = rng.choice(("down", "slow", "unanswered"))
+    lasts = rng.choice((300, 4000, 20_000)) * MS
     return Fault("bucket", kind, _when(rng), lasts=lasts, times=rng.choice((1, 3)))
 
 

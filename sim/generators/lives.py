@@ -35,7 +35,8 @@ def scenario(seed: int) -> Scenario:
     verb, target = rng.choice(FAULTS)
     apart = rng.choice((12, 25, 40)) * SECOND
     lasts = FORMED + (TIMES + 1) * apart
-    victim, client = rng.choice(names), rng.choice(names)
+    victim = rng.choice(names)
+    client = rng.choice(names)
     sleeps = rng.choice((0, 0, 2, 5)) * SECOND
     replicas = rng.choice((1, count))
     faults = [

@@ -96,7 +96,8 @@ def _step(rng: Random) -> Moment:
 def _cut(rng: Random, names: tuple[str, ...]) -> Fault:
     """Cut the link between two machines, while all others still reach both (P50)."""
     first, other = rng.sample(names, 2)
-    at, lasts = rng.choice((_step, _some_time))(rng), rng.choice((500, 4000, 12_000)) * MS
+    at = rng.choice((_step, _some_time))(rng)
+    lasts = rng.choice((500, 4000, 12_000)) * MS
     return Fault("partition", rng.choice(("both", "out")), at, first, lasts=lasts, source=other)
 
 
@@ -124,7 +125,8 @@ def _change(rng: Random, names: tuple[str, ...], at: int) -> list[Fault]:
 def _order(rng: Random, names: tuple[str, ...], at: int | Moment) -> Fault:
     """Draw an operator's command. A resize never goes below ``REPLICAS``, because a database with
     fewer replicas could not survive the lost node."""
-    node, named = rng.choice(names), rng.choice(names)
+    node = rng.choice(names)
+    named = rng.choice(names)
     replicas = rng.randint(REPLICAS, len(names))
     return rng.choice(
         (

@@ -138,7 +138,8 @@ def drops(
         ]
         if rng.random() < 0.5:
             verb, target = rng.choice(CUTS)
-            victim, after = rng.choice(names), rng.choice((0, 1, 2, 5, 30, 600, 2500))
+            victim = rng.choice(names)
+            after = rng.choice((0, 1, 2, 5, 30, 600, 2500))
             lasts = rng.choice((300, 2000, 8000, 20_000)) * MS
             side = (victim,) if verb in ("partition", "hold") else ()
             found.append(

@@ -76,9 +76,11 @@ def _writer(rng: Random, machines: Machines) -> Traffic:
 
 
 def _reader(rng: Random, machines: Machines) -> Traffic:
-    at, every = _time(rng), rng.choice((15, 130, 400, 1100)) * MILLISECOND
+    at = _time(rng)
+    every = rng.choice((15, 130, 400, 1100)) * MILLISECOND
     until = min(LASTS, at + 25 * every)
-    strong, takes = rng.random() < 0.4, rng.choice((0, 0, 0, 300)) * MILLISECOND
+    strong = rng.random() < 0.4
+    takes = rng.choice((0, 0, 0, 300)) * MILLISECOND
     node = rng.choice(machines.names)
     return Traffic(DATABASE, at, node, until, every, writes=0.0, strong=strong, takes=takes)
 
@@ -90,7 +92,8 @@ def _fault(rng: Random, machines: Machines, kinds: tuple[tuple[str, str], ...]) 
         after = rng.choice((0, 0, 0, 1, 4, 30, 250)) * MILLISECOND
         at = Moment(rng.choice(MOMENTS), rng.randrange(1, 4), after)
     node, other = rng.sample(machines.names, 2)
-    links, disturbs = verb in ("partition", "hold"), verb == "disturb"
+    links = verb in ("partition", "hold")
+    disturbs = verb == "disturb"
     return Fault(
         verb,
         target,

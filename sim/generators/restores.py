@@ -79,14 +79,17 @@ def _moment(rng: Random, events: tuple[str, ...], most: int = 4) -> Moment:
 def _restore(rng: Random, names: tuple[str, ...]) -> Fault:
     at = rng.choice((10 * SECOND, rng.randrange(8000, 55_000) * MS, _moment(rng, RACES)))
     target = rng.choice(("earlier", "earlier", "earlier", "undo"))
-    key, writes = rng.choice(("", "", "again")), rng.choice((1, 2, 5, 40))
+    key = rng.choice(("", "", "again"))
+    writes = rng.choice((1, 2, 5, 40))
     return Fault("restore", target, at, rng.choice(names), DATABASE, times=writes, key=key)
 
 
 def _interruption(rng: Random, names: tuple[str, ...]) -> Fault:
-    node, at = rng.choice((names[0], *names)), _moment(rng, MOMENTS)
+    node = rng.choice((names[0], *names))
+    at = _moment(rng, MOMENTS)
     lasts = rng.choice((200, 1500, 4000, 9000, 25_000)) * MS
-    verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))
+    verb = rng.choice(("hold", "partition"))
+    way = rng.choice(("both", "both", "out", "in"))
     return rng.choice(
         (
             Fault("kill", "node", at, node, back=lasts),
@@ -109,7 +112,8 @@ def _nothing(_rng: Random, _names: tuple[str, ...]) -> list[Fault]:
 def _loss(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     """Draw a wipe or a rollback, through which one node forgets its fence, its acceptance, or its
     log."""
-    node, back = rng.choice(names), rng.choice((100, 500, 5000)) * MS
+    node = rng.choice(names)
+    back = rng.choice((100, 500, 5000)) * MS
     at = rng.choice((_moment(rng, MOMENTS), _moment(rng, MOMENTS), 9500 * MS))
     if rng.random() < 0.5:
         return [Fault("wipe", rng.choice(("disk", "databases")), at, node, back=back)]
@@ -133,7 +137,8 @@ def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     """Draw a change of members, with a restore that begins at one of its steps. Meanwhile the
     leader may be cut off from members that know only the former list of members (P66)."""
-    node, at = rng.choice(names), rng.choice((6, 12)) * SECOND
+    node = rng.choice(names)
+    at = rng.choice((6, 12)) * SECOND
     faults = [
         rng.choice(
             (
@@ -144,10 +149,12 @@ def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
         )
     ]
     for leader in names:
-        step, verb = _moment(rng, CHANGES, 1), rng.choice(("hold", "partition"))
+        step = _moment(rng, CHANGES, 1)
+        verb = rng.choice(("hold", "partition"))
         faults.append(evolve(_restore(rng, names), at=step, node=leader))
         if rng.random() < 0.5:
-            side, lasts = (leader, rng.choice(names)), rng.choice((300, 3000, 9000)) * MS
+            side = (leader, rng.choice(names))
+            lasts = rng.choice((300, 3000, 9000)) * MS
             faults.append(
                 Fault(verb, "both", step, leader, lasts=lasts, side=tuple(sorted({*side})))
             )

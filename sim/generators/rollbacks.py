@@ -28,7 +28,8 @@ def scenario(seed: int) -> Scenario:
     def between(first: int, last: int) -> int:
         return rng.randrange(first * 1000, last * 1000) * MS
 
-    leaves, lasts = between(6, 16), between(1, 20)
+    leaves = between(6, 16)
+    lasts = between(1, 20)
     faults = [
         Fault("backup", "disk", between(6, 18), restored),
         Fault("crash", "machine", leaves, away, back=between(28, 38) - leaves),

@@ -29,7 +29,8 @@ def scenario(seed: int) -> Scenario:
     for at in (20 * SECOND, 28 * SECOND):
         faults.append(Fault("finalize", "upgrade", at, rng.choice(first)))
         for trouble in rng.sample(TROUBLES, 2):
-            node, lasts = rng.choice(first), rng.randrange(100, 5000) * MS
+            node = rng.choice(first)
+            lasts = rng.randrange(100, 5000) * MS
             if trouble == "rollback":
                 faults.append(Fault("install", "old", near(at), node))
             elif trouble == "crash":

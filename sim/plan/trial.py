@@ -122,7 +122,8 @@ class Trial:
             self._query()
 
     def measure(self, longest: int = MEASURED_FOR[1]) -> Seen:
-        load, schedule = self._load, self._schedule
+        load = self._load
+        schedule = self._schedule
         enough = min(WAKES * load.between_visits, QUERIES * SECOND // max(1, load.queries))
         seconds = max(MEASURED_FOR[0], min(enough, longest)) // SECOND
         seen = self._seen = Seen()
@@ -161,7 +162,8 @@ class Trial:
         database stays awake until the visit ends even without other queries."""
         if self._over:
             return
-        load, number = self._load, next(self._next)
+        load = self._load
+        number = next(self._next)
         internal = DatabaseName.internal_of(preload.APP, f"d{number}")
         awake = any(machine.running(internal) for machine in self._running)
         visit = number, self._send(number, writes=True, wakes=not awake)

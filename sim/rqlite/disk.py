@@ -121,7 +121,8 @@ class Directory:
 
     def bootstrap(self, generation: Generation, rows: list[int]) -> None:
         """Write a generation's first snapshot, with the rows of its origin."""
-        self.generation, self.values = generation.number, list(rows)
+        self.generation = generation.number
+        self.values = list(rows)
         self.entries = [(generation.index, row) for row in rows]
         self.snapshot = self.folded = len(rows)
         self.index = self.last = self.snapshot_index = self.cut = generation.index
@@ -172,7 +173,9 @@ class Directory:
             self.lacking.update(range(self.snapshot, self.moved))
         self.snapshot = self.folded = len(self.values)
         self.skipped.clear()
-        self.moved, self.whole, self.dirty = 0, False, False
+        self.moved = 0
+        self.whole = False
+        self.dirty = False
 
     def replay(self) -> None:
         """Load the last snapshot and replay the log, as a process does when it starts."""
@@ -184,7 +187,9 @@ class Directory:
             ]
             self.skipped.clear()
             self.lacking.clear()
-        self.moved, self.synced, self.torn = 0, False, False
+        self.moved = 0
+        self.synced = False
+        self.torn = False
 
     def contents(self) -> bytes:
         """Return a digest of the rows, for comparing replicas."""
@@ -207,7 +212,8 @@ class Directory:
                 self.index += 1
                 self.commit(entry, self.index)
             self.unsynced = []
-        self.pid, self.retained = 0, None
+        self.pid = 0
+        self.retained = None
 
 
 @frozen
@@ -311,7 +317,8 @@ class Disk:
         """Return the rows with which a generation begins, or None if this disk lacks its origin."""
         if not generation.origin.history:
             return []
-        history, start = self.history(incarnation), Position(generation.number, generation.index)
+        history = self.history(incarnation)
+        start = Position(generation.number, generation.index)
         if generation.origin in history.origins:
             return list(history.origins[generation.origin])
         return list(history.rows(start)) if history.holds(start) else None
@@ -343,8 +350,10 @@ class Disk:
         tail. Returns the end of the log, or None if there is no log."""
         if directory.group is None and not directory.cut:
             return None
-        history, end = self.history(directory.incarnation), directory.log_end
-        log, cut = history.log(directory.generation), directory.cut
+        history = self.history(directory.incarnation)
+        end = directory.log_end
+        log = history.log(directory.generation)
+        cut = directory.cut
         if directory.received and not history.holds(Position(directory.generation, cut)):
             log.checkpoints[cut] = tuple(row for index, row in directory.entries if index <= cut)
         after = min(log.reach(max(cut, min(log.checkpoints, default=0))), end.index)

@@ -150,7 +150,8 @@ class History:
     def conflict(self, other: History) -> Position | None:
         """Return a position that both histories have archived with different writes, or None."""
         for number in self.logs.keys() & other.logs.keys():
-            mine, theirs = self.logs[number], other.logs[number]
+            mine = self.logs[number]
+            theirs = other.logs[number]
             for index, _rows in sorted(mine.writes.items() ^ theirs.writes.items()):
                 if mine.has(index) and theirs.has(index):
                     return Position(number, index)

@@ -92,7 +92,8 @@ class Groups:
         """Return the group that this member's first snapshot describes. Raises Violation if the
         other members have bootstrapped with other voters, or if this member is not a voter
         (P12)."""
-        key, voters = (start.incarnation, start.generation.number), dict(start.voters)
+        key = (start.incarnation, start.generation.number)
+        voters = dict(start.voters)
         if key not in self.first:
             self.all.append(Group(self, len(self.all), dict(voters), index=start.generation.index))
             self.first[key] = self.all[-1], voters
@@ -173,7 +174,9 @@ class Group:
     def quorum(self, of: Member) -> list[Member]:
         """Return all voters that ``of`` can reach, itself included, if they are a majority.
         Otherwise return an empty list."""
-        voters, cut, linked = self.voters, self.groups.cut, self.groups.linked
+        voters = self.voters
+        cut = self.groups.cut
+        linked = self.groups.linked
         reachable = [
             member
             for member in self.running.values()
@@ -203,7 +206,8 @@ class Group:
     def applied(self, member: Member) -> int:
         """Return the applied index of a member's own replica. A follower's index is ``LAG`` behind
         the leader's."""
-        leader, directory = self.leader, member.directory
+        leader = self.leader
+        directory = member.directory
         if self.replicated and leader is not None and self.groups.linked(member.host, leader.host):
             now = member.host.schedule.now
             due = self._moved_at + (0 if member is leader else LAG)
@@ -227,7 +231,8 @@ class Group:
     def admit(self, joiner: Member) -> bool:
         """Handle a ``-join``: add the joiner, or update its address. Returns False unless the
         leader reaches a majority of the resulting voters."""
-        leader, node_id = self.leader, joiner.start.node_id
+        leader = self.leader
+        node_id = joiner.start.node_id
         if leader is None or not self.groups.linked(leader.host, joiner.host):
             return False
         leader.use()
@@ -346,7 +351,8 @@ class Group:
         if self.term_of(follower) > self.term_of(leader):
             return "later term"
         self.applied(follower)
-        theirs, own = follower.directory, leader.directory
+        theirs = follower.directory
+        own = leader.directory
         has_log = theirs.log_end == own.log_end and len(theirs.values) == len(own.values)
         current = has_log and not self.tail and self.term_of(follower) == self.term_of(leader)
         return "current" if current else "behind"
@@ -481,7 +487,8 @@ class Group:
     def _elect(self, leader: Member, electors: list[Member]) -> None:
         tail = self.tail[: int(leader.host.rng.random() * (len(self.tail) + 1))]
         self._lose_leader()
-        self.leader, leader.leader = leader, True
+        self.leader = leader
+        leader.leader = True
         self._failing_since.clear()
         self._elected_at = self._stable_since = leader.host.schedule.now
         self._had_quorum = True
@@ -490,7 +497,8 @@ class Group:
         if forgetful and len(leader.directory.values) < self._committed:
             tail = []
             self.past = leader.directory.past = self.past + 1
-            ledger, has = leader.directory.ledger, {*leader.directory.values}
+            ledger = leader.directory.ledger
+            has = {*leader.directory.values}
             for index in [at for at, rows in ledger.items() if not has.issuperset(rows)]:
                 # These writes are lost (``sim.checks.rollbacks``).
                 del ledger[index]
@@ -554,7 +562,8 @@ class Group:
         member.directory.rolled_back = False
         if member.directory.past != leader.directory.past:
             _overwrite(member.directory, leader.directory)
-        mine, theirs = member.directory.values, leader.directory.values
+        mine = member.directory.values
+        theirs = leader.directory.values
         member.directory.state = leader.directory.state
         same = min(len(mine), len(theirs))
         member.directory.entries[same:] = leader.directory.entries[same:]
@@ -569,7 +578,9 @@ class Group:
 
     def _same_log(self, directory: Directory) -> None:
         """Record that this replica's log has exactly the leader's committed entries."""
-        directory.term, directory.last, directory.uncommitted = self.term, self.index, ()
+        directory.term = self.term
+        directory.last = self.index
+        directory.uncommitted = ()
 
     def _advance(self, entries: int) -> None:
         self.index += entries
@@ -585,7 +596,8 @@ class Group:
 def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
     """Return the rows that each of these entries would insert if they were applied to this
     replica."""
-    state, found = directory.state, list[Rows]()
+    state = directory.state
+    found = list[Rows]()
     for entry in entries:
         if directory.past:
             entry.rebase(state)
@@ -638,7 +650,8 @@ def forward(
     leader.use()
     if entry:
         group.tail.append(entry)
-    rng, schedule = member.host.rng, member.host.schedule
+    rng = member.host.rng
+    schedule = member.host.schedule
     way = 0 if leader is member else 2 * between(rng, timings.HOP)
     if ordered:
         leader.in_order(lasts + way, _forwarded, group, member, number, group.term, True, entry)

@@ -32,7 +32,8 @@ _READ_SPAN: Final = timings.WEAK_READ[1] - timings.WEAK_READ[0]
 def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
     """Write the directory from which a member first starts. Returns the cause and the detail with
     which this run ends."""
-    disk, found = host.disk, host.disk.directory(start.incarnation)
+    disk = host.disk
+    found = host.disk.directory(start.incarnation)
     if found is not None and found.pid:
         raise Violation("one-process", f"{start.internal} is bootstrapped under pid {found.pid}")
     if found is not None and found.raft and found.marker == start.node_id:
@@ -44,7 +45,8 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
     disk.move_to_trash(start.incarnation)
     directory = disk.make(start.internal, start.incarnation)
     directory.bootstrap(start.generation, rows)
-    directory.marker, directory.raft = start.node_id, True
+    directory.marker = start.node_id
+    directory.raft = True
     directory.group = groups.bootstrap(start).number
     return "bootstrapped", ""
 
@@ -153,7 +155,9 @@ class Rqlited(Member):
     def _bind(self) -> None:
         self.restoring = False
         self.listening = True
-        groups, directory, start = self.groups, self.directory, self.start
+        groups = self.groups
+        directory = self.directory
+        start = self.start
         groups.bound[self.address, start.incarnation] = self
         directory.raft = True
         if directory.group is None and not start.join:
@@ -212,7 +216,8 @@ class Rqlited(Member):
         self.group.leader = self
         self.group.term += 1
         self.groups.on_elected(self)
-        self.directory.term, self.directory.uncommitted = self.group.term, ()
+        self.directory.term = self.group.term
+        self.directory.uncommitted = ()
         self.directory.index = max(self.directory.index, self.directory.last) + 1
         self.work(timings.REPLAY, self._replay_done)
 

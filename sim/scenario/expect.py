@@ -300,7 +300,8 @@ class Expectations:
         return Finding(text, count == expect.times, "" if count == expect.times else f"{count}")
 
     def files(self, expect: Expect) -> Finding:
-        internal, machines = internal_of(expect.database), self._machines(expect)
+        internal = internal_of(expect.database)
+        machines = self._machines(expect)
         engines = [
             machine.node.engine
             for machine in self.world.machines.values()
@@ -352,7 +353,8 @@ class Expectations:
     def key(self, expect: Expect) -> Finding:
         """Check whether the gateway workers accept an API key. This examines the keys that the
         workers themselves hold, regardless of what the engines know."""
-        digest, wanted = key_of(expect.text)[1], expect.kind == "accepts"
+        digest = key_of(expect.text)[1]
+        wanted = expect.kind == "accepts"
         machines = self._machines(expect)
         accepted = {
             machine.name: [worker.keys.get(digest, False) for worker in machine.accepting]

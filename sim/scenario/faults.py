@@ -167,7 +167,8 @@ class Faults:
     def _until(self, machine: Machine, fault: Fault, over: Callable[[], object]) -> None:
         """Call ``over`` when the fault ends. If several faults with the same verb overlap on one
         machine, they all end with the one that ends last."""
-        kind, now = (machine.name, fault.verb), self._world.schedule.now
+        kind = (machine.name, fault.verb)
+        now = self._world.schedule.now
         self._ends[kind] = max(self._ends.get(kind, 0), now + fault.lasts)
 
         def then() -> None:
@@ -182,7 +183,10 @@ class Faults:
         self._disarm()
         self._world.network.heal()
         bucket = self._world.bucket
-        bucket.down, bucket.slowness, bucket.lost_answers, bucket.lost_puts = False, 1, 0, 0
+        bucket.down = False
+        bucket.slowness = 1
+        bucket.lost_answers = 0
+        bucket.lost_puts = 0
         for twin in self._world.twins.values():
             twin.crash()
             # The twin stays down, as if an operator had found out which of the two processes is the
@@ -191,9 +195,12 @@ class Faults:
             self._world.machines[twin.peer].halted = False
         for machine in self._world.machines.values():
             machine.host.start_faults.clear()
-            machine.host.binary, machine.host.failing_statements = True, 0
-            machine.disk.full, machine.disk.slowness = False, 1
-            machine.disk.short, machine.host.firewall = False, ""
+            machine.host.binary = True
+            machine.host.failing_statements = 0
+            machine.disk.full = False
+            machine.disk.slowness = 1
+            machine.disk.short = False
+            machine.host.firewall = ""
             machine.host.gateway_closed = False
             machine.resume_node()
             for worker in list(machine.workers.values()):
@@ -454,7 +461,8 @@ class Faults:
         self._come_back(machine, fault)
 
     def bucket(self, machine: Machine, fault: Fault) -> None:
-        bucket, first = self._world.bucket, next(iter(self._world.machines.values()))
+        bucket = self._world.bucket
+        first = next(iter(self._world.machines.values()))
         if fault.target == "unanswered":
             event = f"the answers to the next {fault.times} puts are lost"
             self._arm_counter(machine, fault, event, "answers", lambda: bucket.lost_answers)
@@ -469,7 +477,8 @@ class Faults:
             bucket.slowness = fault.factor if fault.target == "slow" else bucket.slowness
 
             def over() -> None:
-                bucket.down, bucket.slowness = False, 1
+                bucket.down = False
+                bucket.slowness = 1
 
             self._until(first, fault, over)
 
@@ -537,7 +546,8 @@ class Faults:
         self._command(machine, fault, f"retires {fault.source}", Retire, fault.source)
 
     def decommission(self, machine: Machine, fault: Fault) -> None:
-        begin, peer = fault.verb == "decommission", fault.source or machine.name
+        begin = fault.verb == "decommission"
+        peer = fault.source or machine.name
         wants = f"decommissions {peer}" if begin else f"recommissions {peer}"
         self._command(machine, fault, wants, Decommission, peer, begin)
 
@@ -556,7 +566,8 @@ class Faults:
     def drop(self, machine: Machine, fault: Fault) -> None:
         """Drop this node's quarantined replica of the name if there is one, or else the database
         that has the name."""
-        node, world = _up(machine), self._world
+        node = _up(machine)
+        world = self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         for view in node.engine.view() if node is not None else ():
             if (view.state, f"{view.app}/{view.name}") == ("quarantined", fault.database):
@@ -585,7 +596,8 @@ class Faults:
         its last restore."""
         if (record := self._record(machine, fault)) is None:
             return
-        world, incarnation = self._world, record.incarnation
+        world = self._world
+        incarnation = record.incarnation
         position = world.checks.before(machine, record, fault.times)
         if fault.target == "undo" and record.receipts:
             position = record.receipts[-1].undo
@@ -615,9 +627,11 @@ class Faults:
         """Note the position that ``database`` has now, and fork from that position ``lasts`` later.
         A fork from the bucket takes its source from the first cluster, whose nodes may all be
         lost."""
-        world, evicted = self._world, fault.target == "bucket"
+        world = self._world
+        evicted = fault.target == "bucket"
         home = next(iter(world.machines.values())) if evicted else machine
-        record, origin = _last_record(home, fault.database), None
+        record = _last_record(home, fault.database)
+        origin = None
         source = world.histories.get((home.settings.config.cluster, fault.database))
         if record is not None:
             origin = (
@@ -658,7 +672,8 @@ class Faults:
         if fault.target == "key":
             self.key(machine, fault)
             return
-        node, world = _up(machine), self._world
+        node = _up(machine)
+        world = self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         if known is None:
             self._note(machine, fault, "an operator wants to revoke its tokens", NO_TARGET)

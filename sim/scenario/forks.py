@@ -12,7 +12,8 @@ def now(world: World, record: Record) -> Origin | None:
     """Return an origin that includes every acknowledged write, after archiving it on a member that
     has reached its position. Return None if no such member responds, or if the record's generation
     is outdated or not stored yet."""
-    incarnation, generation = record.incarnation, record.generation
+    incarnation = record.incarnation
+    generation = record.generation
     machines = list(world.machines.values())
     if any(_is_later(machine, record) for machine in machines):
         return None

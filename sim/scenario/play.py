@@ -274,7 +274,8 @@ def play(
         broken = (
             f"{type(error).__name__}: {error} [{place(error)}, at {world.schedule.now / 1e6:.6f} s]"
         )
-        story, crashed = world.story, True
+        story = world.story
+        crashed = True
     digest = digest or world.trace.digest()
     if scenario.digest and not early and not broken:
         same = digest == scenario.digest
@@ -318,7 +319,8 @@ def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
 def _check_no_waiters(world: World) -> None:
     """Check that no member waits for others that nobody wakes. This comes before the last reads,
     which would wake them."""
-    waiting, over = quiescence.waiting_for_sleepers(world), world.schedule.now + ANSWERED_WITHIN
+    waiting = quiescence.waiting_for_sleepers(world)
+    over = world.schedule.now + ANSWERED_WITHIN
     while waiting and world.schedule.now < over:
         _run(world, world.schedule.now + SCAN_EVERY)
         waiting &= quiescence.waiting_for_sleepers(world)

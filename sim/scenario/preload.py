@@ -51,7 +51,8 @@ def _record(number: int, hosts: list[Machine]) -> Record:
 
 
 def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
-    incarnation, internal = record.incarnation, record.creation.internal
+    incarnation = record.incarnation
+    internal = record.creation.internal
     group = Group(world.groups, len(world.groups.all), index=LOGGED)
     world.groups.all.append(group)
     for machine, member in zip(hosts, record.members, strict=True):
@@ -60,7 +61,9 @@ def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
         node_id = record.node_id(member)
         group.voters[node_id] = member.address
         directory = machine.disk.make(internal, incarnation)
-        directory.marker, directory.raft, directory.group = node_id, True, group.number
+        directory.marker = node_id
+        directory.raft = True
+        directory.group = group.number
         directory.index = LOGGED
 
 

@@ -94,7 +94,8 @@ def scenario(
     """
     if profile == "all":
         turn, place = divmod(seed - 1, len(IN_TURN))
-        seed, profile = turn + 1, IN_TURN[place]
+        seed = turn + 1
+        profile = IN_TURN[place]
     return _generated(seed, profile, nodes, kinds).all_optional()
 
 

@@ -30,7 +30,8 @@ def effects(scenario: Scenario) -> list[str]:
     for line in outcome.trace.lines:
         if not line.startswith(f"{name} "):
             continue
-        kind, text = line[len(name) + 1], line[len(name) + 3 :].partition("(")[0]
+        kind = line[len(name) + 1]
+        text = line[len(name) + 3 :].partition("(")[0]
         if kind == "!" and text in EFFECTS:
             found.append(text)
         elif kind == "=" and not wrote:

@@ -45,7 +45,8 @@ def read(places: list[Path]) -> Story:
 def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> None:
     """Add the steps of one segment to the story. ``newest`` maps each node to the name of the last
     segment that was read for it, which shows whether this segment continues that one."""
-    header, state = segment.header, recording.restored(segment.state).state
+    header = segment.header
+    state = recording.restored(segment.state).state
     node = state.config.peer
     spans = story.spans.setdefault(node, [])
     for record in state.records.values():

@@ -99,7 +99,8 @@ class Client:
         now = self._schedule.now
         verdict = query.verdict
         self._note(f"{query.number} ? {now} {verdict} {count}")
-        history, waited = self.history, now - query.begun
+        history = self.history
+        waited = now - query.begun
         if verdict == "ok":
             history.answered += 1
             history.waits.append((query.begun, waited))

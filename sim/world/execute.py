@@ -69,7 +69,8 @@ class Executor:
             for worker in self.workers.values()
             if worker.alive
         )
-        store, runs = self._node.engine.state.store, action.incarnation in self.runs
+        store = self._node.engine.state.store
+        runs = action.incarnation in self.runs
         runs = runs or action.incarnation in self._bootstraps
         self.machine.checks.starts(self.machine, store, action, readers, runs)
         if action.mode == "bootstrap":

@@ -49,7 +49,8 @@ class ForwardedQuery(Query):
             original.cold,
         )
         self.forwarded = True
-        self.stand_in, self.followers = original.stand_in, original.followers
+        self.stand_in = original.stand_in
+        self.followers = original.followers
         self.relays = original.relay
         """Whether this member is to forward the query to the leader. ``relay`` stays unset, so that
         the next member does not forward it again."""
@@ -116,7 +117,8 @@ class Hops:
         known = self._known.get(query.database)
         if known is None or known.until <= self._schedule.now or query.forwarded:
             return False
-        query.followers, query.at_member = (), False
+        query.followers = ()
+        query.at_member = False
         self._round(query, known.hops)
         return True
 
@@ -154,7 +156,9 @@ class Hops:
             self._round(query, ())
 
     def _round(self, query: Query, hops: tuple[effects.Hop, ...]) -> None:
-        now, avoided, database = self._schedule.now, self._avoided, query.database
+        now = self._schedule.now
+        avoided = self._avoided
+        database = query.database
         if query.searching_since < 0:
             query.searching_since = now
         query.stand_in = query.relay = False
@@ -183,7 +187,8 @@ class Hops:
         """Handle a round in which no member has run the query. The next step is to try the relays,
         to choose a stand-in, or to begin another round. If none of these is left, the query
         fails."""
-        now, database = self._schedule.now, query.database
+        now = self._schedule.now
+        database = query.database
         self._members.pop(database, None)
         relayed, query.relay = query.relay, False
         if query.forwarded:
@@ -301,7 +306,8 @@ class Hops:
                 self._known.pop(query.database, None)
                 self._avoid(peer)
             elif query.relay:
-                now, (relay, until) = self._schedule.now, self._relays.get(query.database, ("", 0))
+                now = self._schedule.now
+                (relay, until) = self._relays.get(query.database, ("", 0))
                 if relay != peer or until <= now:
                     self._relays[query.database] = peer, now + timings.RELAY_TTL
             elif not query.stand_in:

@@ -46,7 +46,8 @@ class Histories:
 
     def _gather(self, name: str, sources: Iterable[str]) -> History:
         """Return the union of what this node and the reachable ``sources`` have of a history."""
-        machine, found = self._machine, History()
+        machine = self._machine
+        found = History()
         for site in (*(machine.sites[peer] for peer in sources if peer in machine.sites), machine):
             reachable = site.responds and machine.world.groups.connected(machine.host, site.host)
             if (site is machine or reachable) and name in site.disk.histories:
@@ -76,7 +77,8 @@ class Histories:
         """Make this node and the reachable sources archive what their running rqlited has applied,
         as the members of an awake database do on request. Returns whether any of them has done
         so."""
-        machine, flushed = self._machine, False
+        machine = self._machine
+        flushed = False
         for site in (machine, *(machine.sites[source] for source in action.sources)):
             rqlited = site.running(action.internal)
             connected = machine.world.groups.connected(machine.host, site.host)
@@ -100,8 +102,10 @@ class Histories:
     def _copy(self, action: effects.Fetch, gather: Gather) -> None:
         """Store the generation's origin, and the end of its predecessor's log, in this node's
         history. Raises Gap, and changes nothing, if the sources lack a part of them."""
-        generation, own = action.generation, gather(action.incarnation, action.sources)
-        origin, end = generation.origin, generation.end
+        generation = action.generation
+        own = gather(action.incarnation, action.sources)
+        origin = generation.origin
+        end = generation.end
         start = Position(generation.number, generation.index)
         published = own.chain.get(generation.number) == generation and own.holds(start)
         if not origin.history:
@@ -132,8 +136,12 @@ class Histories:
         self._later(timings.ARCHIVE, self._archive, action)
 
     def _archive(self, action: effects.Archive) -> None:
-        disk, incarnation, through = self._disk, action.incarnation, action.through
-        directory, error, last_write = disk.directory(incarnation), FULL if disk.full else "", 0
+        disk = self._disk
+        incarnation = action.incarnation
+        through = action.through
+        directory = disk.directory(incarnation)
+        error = FULL if disk.full else ""
+        last_write = 0
         if not error:
             if action.request:
                 self._link(incarnation)
@@ -168,7 +176,8 @@ class Histories:
         self._later(timings.ARCHIVE, self._read_log_end, action)
 
     def _read_log_end(self, action: effects.ReadLogEnd) -> None:
-        directory, end = self._disk.directory(action.incarnation), None
+        directory = self._disk.directory(action.incarnation)
+        end = None
         if directory is not None and directory.generation == action.generation:
             if directory.pid:
                 raise Violation(
@@ -181,8 +190,10 @@ class Histories:
         self._in_bucket(self._upload, action)
 
     def _upload(self, action: effects.Upload) -> None:
-        own, verify = self._disk.history(action.incarnation), action.verify
-        error, reached = "", None
+        own = self._disk.history(action.incarnation)
+        verify = action.verify
+        error = ""
+        reached = None
         if verify and not any(log.checkpoints for log in own.logs.values()):
             verify = False
         elif not (error := self._put(action, own)):

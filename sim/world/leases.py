@@ -66,7 +66,8 @@ class Leases:
 
     def covers(self, incarnation: str) -> bool:
         """Like :meth:`holds`, but request the next lease when that is due."""
-        lease, now = self._leases.get(incarnation), self._clock()
+        lease = self._leases.get(incarnation)
+        now = self._clock()
         if lease is None:
             lease = self._leases[incarnation] = Lease()
         due = lease.until - now < timings.LEASE_RENEWAL

@@ -133,7 +133,8 @@ class Network:
         if self._holds and link in self._holds:
             self._held.append((link, data, ordered))
             return
-        conditions, random = self.conditions, self._rng.random
+        conditions = self.conditions
+        random = self._rng.random
         if conditions.loss and random() < conditions.loss:
             return
         self._travel(link, data, ordered)
@@ -141,7 +142,8 @@ class Network:
             self._travel(link, data, ordered)
 
     def _travel(self, link: Link, data: bytes, ordered: bool) -> None:
-        slowest, hop = self.conditions.slowest, timings.HOP
+        slowest = self.conditions.slowest
+        hop = timings.HOP
         schedule = self._schedule
         at = schedule.now + between(self._rng, (hop[0], slowest) if slowest > hop[1] else hop)
         if ordered:

@@ -173,7 +173,8 @@ class NodeProcess:
         """Report to the engine which databases have data here, now and every hour."""
         if self.alive:
             # A member's directory does not count as a replica if it lacks the Raft log.
-            members, present = self.engine.state.replicas, self.machine.disk.directories.values()
+            members = self.engine.state.replicas
+            present = self.machine.disk.directories.values()
             found = [
                 it for it in present if it.marker and (it.raft or it.incarnation not in members)
             ]
@@ -192,7 +193,8 @@ class NodeProcess:
             # A fault at the moment of a step has fed an input. A batch of its own would be
             # committed before the steps that precede it.
             return
-        queue, timers = self._queue, self._timers
+        queue = self._queue
+        timers = self._timers
         while self.alive and self.booted and not self.paused and not self._committing:
             batch: list[Effects] = []
             now = self.machine.clock() if self._own_clock else self._schedule.now

@@ -125,7 +125,8 @@ class Pauses:
 
     def _compare(self, action: effects.CheckFollowers, leader: Rqlited, left: int) -> None:
         """A closed port is reported at once. A machine that does not respond is waited for."""
-        groups, states = self._machine.world.groups, list[inputs.FollowerState]()
+        groups = self._machine.world.groups
+        states = list[inputs.FollowerState]()
         waits = False
         for address in action.addresses:
             follower = self._reach(action.incarnation, address)

@@ -112,5 +112,6 @@ class Query:
         """Give the client its answer: the verdict, and for a read the rows that it saw (the first
         ``count`` of ``rows``)."""
         assert self.verdict is None, f"query {self.number} ended twice"
-        self.verdict, self.detail = verdict, detail
+        self.verdict = verdict
+        self.detail = detail
         self.client.ended(self, rows, count)

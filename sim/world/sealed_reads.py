@@ -159,7 +159,8 @@ class SealedReads:
         if reader not in self._readers:
             return
         self._readers.remove(reader)
-        incarnation, query = reader.permit.incarnation, reader.query
+        incarnation = reader.permit.incarnation
+        query = reader.query
         if query is None:
             if not self.reading(incarnation):
                 self._acknowledge(incarnation)
@@ -169,7 +170,8 @@ class SealedReads:
             query.sealed = True
             # A real worker waits for many reads. One read stands for them here.
             self._worker.notify_node(SealedReadServed, incarnation)
-            query.incarnation, query.generation = incarnation, reader.directory.generation
+            query.incarnation = incarnation
+            query.generation = reader.directory.generation
             at = between(self._rng, timings.TO_GATEWAY)
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
 

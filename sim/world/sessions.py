@@ -48,7 +48,8 @@ class Sessions:
     def run(self, worker: Gateway, leases: Leases, respond: Respond, query: Query) -> None:
         """Run a query that has passed the gate of ``worker``. ``respond`` is called at most once.
         If it is not, the query times out."""
-        rqlited, now = self._rqlited, self._schedule.now
+        rqlited = self._rqlited
+        now = self._schedule.now
         query.at_rqlited = True
         if rqlited.frozen and rqlited.replicated and rqlited.alive:
             if self._stalled_at is None:
@@ -59,7 +60,8 @@ class Sessions:
                 self._schedule.after(LAG, worker.do, self.run, worker, leases, respond, query)
             return
         self._stalled_at = None
-        group, leads = rqlited.group, rqlited.leader and rqlited.replayed
+        group = rqlited.group
+        leads = rqlited.leader and rqlited.replayed
         if not rqlited.listening or group is None:
             respond(query, "refused", NO_ROWS, 0)
         elif not (leads or query.stand_in):
@@ -141,7 +143,8 @@ class Writer:
     def _next(self, polls: int = _POLLS) -> None:
         oldest = self._schedule.now - timings.QUERY_TIMEOUT
         self._queue = [call for call in self._queue if call[1].begun > oldest]
-        own, directory = self._own, self._rqlited.directory
+        own = self._own
+        directory = self._rqlited.directory
         if not self._queue:
             self._busy = False
         elif own is None or directory.state.epoch > own.epoch:
@@ -244,4 +247,5 @@ class Writer:
         """End all writes with an unknown outcome, because the writer's worker has exited."""
         for respond, query in (*self._running, *self._queue):
             respond(query, "reset", NO_ROWS, 0)
-        self._running, self._queue = [], []
+        self._running = []
+        self._queue = []

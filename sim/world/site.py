@@ -211,7 +211,8 @@ class Site(ABC):
 
     def clock(self) -> int:
         """Return the time on this machine's clock, in µs."""
-        now, settings = self.schedule.now, self.settings
+        now = self.schedule.now
+        settings = self.settings
         return now + settings.offset + now * settings.drift // SECOND
 
     def when(self, local: int) -> int:

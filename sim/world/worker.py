@@ -131,7 +131,9 @@ class Worker(Gateway):
             )
         if order.generation < gate.generation:
             return
-        gate.generation, gate.open, gate.http = order.generation, order.open, order.http
+        gate.generation = order.generation
+        gate.open = order.open
+        gate.http = order.http
         gate.handover = order.handover
         self.leases.end(gate.incarnation)
         if (sessions := self.machine.sessions.get(gate.http)) is not None:
@@ -297,7 +299,8 @@ class Worker(Gateway):
         gate = self._inside.get(query)
         if gate is None:
             return  # the worker died meanwhile
-        query.incarnation, machine = gate.incarnation, self.machine
+        query.incarnation = gate.incarnation
+        machine = self.machine
         rqlited = machine.processes.get(gate.http)
         if rqlited is None:
             self._replied(query, "refused", NO_ROWS, 0)

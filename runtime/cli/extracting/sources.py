@@ -145,7 +145,8 @@ def _of_record(directories: Directories, record: Record, unstarted: bool, into: 
     history. ``unstarted`` means that this node is a member, but has never run the record's
     generation."""
     files = directories.replica(record.creation.internal, record.incarnation)
-    history, generation = History(directories.histories / record.incarnation), record.generation
+    history = History(directories.histories / record.incarnation)
+    generation = record.generation
     if (number := directories.generation(files) or 0) >= generation.number:
         built = _of_replica(files, number, into)
     elif unstarted:

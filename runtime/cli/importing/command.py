@@ -160,7 +160,8 @@ class _Import:
 
     def folder(self, folder: Path, pattern: Target) -> None:
         """Import each file, and go on after one that fails."""
-        files, failures = folders.tenants(folder, pattern.app, pattern.database), Failures()
+        files = folders.tenants(folder, pattern.app, pattern.database)
+        failures = Failures()
         results: dict[str, _Result] = {}
         for number, (name, file) in enumerate(files.items(), 1):
             where = evolve(pattern, database=name)
@@ -255,14 +256,16 @@ def _findings_if_imported(where: Target, source: Source, existing: _Existing) ->
     """Return the findings of an import, if the database has exactly the schema and the rows that
     the import would give it. So a second run repeats the warnings of the first."""
     with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
-        wanted, present = Path(place) / "wanted", Path(place) / "present"
+        wanted = Path(place) / "wanted"
+        present = Path(place) / "present"
         findings = copy(source.file, wanted, 0, foreign_keys=existing.foreign_keys, admin=True)
         export(where, present)
         return findings if digest(wanted) == digest(present) else None
 
 
 def _upload(where: Target, source: Source, *, replace: bool) -> Imported:
-    size, done = source.file.stat().st_size, 0
+    size = source.file.stat().st_size
+    done = 0
 
     def doing() -> str:
         return "" if done < size else where.doing() or "checking the file"

@@ -202,7 +202,8 @@ def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     """Group the lines as the shell does, and yield each group with the number of its first line. A
     group ends where a line ends with a complete statement."""
     held: list[str] = []
-    first, in_text = 1, False
+    first = 1
+    in_text = False
     for number, given in enumerate(lines, 1):
         line = given if held else given.removeprefix("\ufeff")
         if "\0" in line:
@@ -228,7 +229,8 @@ def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
                 yield first, _joined(held)
                 held = []
             else:
-                *_, last = "", *lexer.tokens(text)
+                tokens = list(lexer.tokens(text))
+                last = tokens[-1] if tokens else ""
                 in_text = last.startswith("'") and last.count("'") % 2 == 1
     if held:
         yield first, _joined(held)

@@ -156,7 +156,8 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
     may give other rows than rqlited had, because the log is applied without foreign keys, random
     values are drawn again, and a snapshot that failed has lost rows. So rqlited's own file has to
     agree with the replay, unless the user chooses one of the two."""
-    own, replayed = directory / _RQLITES, place / "replayed.sqlite"
+    own = directory / _RQLITES
+    replayed = place / "replayed.sqlite"
     if trust != "log" and not own.exists():
         raise Failed(
             f"{directory} has no {_RQLITES}. If rqlited ran with -on-disk-path, copy that file and "
@@ -184,7 +185,8 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
 
 
 def _difference(replayed: Path, file: Path) -> str:
-    by_log, in_file = _counts(replayed), _counts(file)
+    by_log = _counts(replayed)
+    in_file = _counts(file)
     tables = [table for table in by_log | in_file if by_log.get(table) != in_file.get(table)]
     sentences = [
         f"{table} has {by_log.get(table, 'no')} rows by the log, "

@@ -50,7 +50,8 @@ async def spawned_cluster(
         async def start(number: int, founder: SpawnedNode | None) -> SpawnedNode:
             place = directory / f"node{number}"
             place.mkdir(parents=True)
-            log, block = place / "node.log", blocks[number - 1]
+            log = place / "node.log"
+            block = blocks[number - 1]
             its = sections(place, keys, log=log, block=block)
             for section, values in settings.items():
                 its[section] = {**its.get(section, {}), **values}

@@ -642,7 +642,8 @@ class AsyncDatabase:
         Raises:
             TorporError: As for :meth:`query`. A change of leader or a restore ends nothing.
         """
-        cursor, last = None, None
+        cursor = None
+        last = None
         while True:
             try:
                 found = await self.changes(cursor, wait=changes.WAIT_S)
@@ -986,7 +987,8 @@ class AsyncClient:
                 database has been read once.
         """
         known = {name: at for name, at in (cursors or {}).items() if fnmatchcase(name, match)}
-        due, token = set[str](), ""
+        due = set[str]()
+        token = ""
         # Only the node that has issued a token knows it, and any other lists all databases. So the
         # failover of some other request must not move this one.
         gateways = self._gateways.copy()

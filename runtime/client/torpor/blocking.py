@@ -635,7 +635,8 @@ class Database:
         Raises:
             TorporError: As for :meth:`query`. A change of leader or a restore ends nothing.
         """
-        cursor, last = None, None
+        cursor = None
+        last = None
         while True:
             try:
                 found = self.changes(cursor, wait=changes.WAIT_S)
@@ -974,7 +975,8 @@ class Client:
                 database has been read once.
         """
         known = {name: at for name, at in (cursors or {}).items() if fnmatchcase(name, match)}
-        due, token = set[str](), ""
+        due = set[str]()
+        token = ""
         # Only the node that has issued a token knows it, and any other lists all databases. So the
         # failover of some other request must not move this one.
         gateways = self._gateways.copy()

@@ -298,7 +298,8 @@ def import_file(
     """Return the call that imports a SQLite file. Raises OSError if the file cannot be read, and
     ValueError if part of the database is in a log beside the file."""
     query = urlencode({"database": database} | ({"replace": "true"} if replace else {}))
-    upload, kind = Upload.of(path, progress), "application/vnd.sqlite3"
+    upload = Upload.of(path, progress)
+    kind = "application/vnd.sqlite3"
     return Call("POST", f"{_BASE}import?{query}", _imported, kind=kind, writes=True, upload=upload)
 
 

@@ -14,7 +14,8 @@ def distinct(columns: Sequence[str]) -> list[str]:
     following: dict[str, int] = {}
     names: list[str] = []
     for column in columns:
-        name, n = column, following.get(column, 0)
+        name = column
+        n = following.get(column, 0)
         if n:
             while (name := f"{column}:{n}") in taken:
                 n += 1

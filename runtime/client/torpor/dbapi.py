@@ -170,7 +170,10 @@ def connect(
     try:
         if dsn is not None:
             where = parsed(dsn, key)
-            app, database, key, peers = where.app, where.database, where.key, where.peers
+            app = where.app
+            database = where.database
+            key = where.key
+            peers = where.peers
             autocommit = autocommit if where.autocommit is None else where.autocommit
             isolation_level = where.transaction_mode or isolation_level
             ca = where.ca or ca

@@ -75,7 +75,8 @@ class Connection:
     def autocommit(self, value: bool) -> None:
         if value:
             self.commit()
-        self._autocommit, self._legacy = value, False
+        self._autocommit = value
+        self._legacy = False
 
     @property
     def isolation_level(self) -> str | None:
@@ -329,7 +330,8 @@ class Cursor:
         return self
 
     def __next__(self) -> Any:
-        session, buffer = self._open(), self._buffer
+        session = self._open()
+        buffer = self._buffer
         while not buffer.rows:
             if not buffer.load() and not self.connection.drive(session.fetch(buffer)):
                 if buffer.error is not None:
@@ -374,7 +376,9 @@ class Cursor:
 
     def _reset(self) -> Session:
         session = self._open()
-        self.description, self.rowcount, self._buffer = None, -1, RowBuffer(())
+        self.description = None
+        self.rowcount = -1
+        self._buffer = RowBuffer(())
         return session
 
 
@@ -470,7 +474,8 @@ def _batches(statements: Iterable[Bound]) -> Iterator[list[Bound]]:
             size = len(sql.text) + len(repr(args))
             if batch and (alone or len(batch) >= _BATCH or characters + size > _BATCH_CHARACTERS):
                 yield batch
-                batch, characters = [], 0
+                batch = []
+                characters = 0
             if alone:
                 yield [(sql, args)]
             else:

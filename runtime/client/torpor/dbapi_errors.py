@@ -102,5 +102,6 @@ def translated(error: TorporError) -> Error:
     # Programs compare the message with SQLite's.
     made = kind(error.detail if error.type == "sql-error" else str(error))
     made.problem = error.problem
-    made.sqlite_errorname, made.sqlite_errorcode = code, getattr(sqlite3, code or "", None)
+    made.sqlite_errorname = code
+    made.sqlite_errorcode = getattr(sqlite3, code or "", None)
     return made

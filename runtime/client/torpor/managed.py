@@ -470,9 +470,11 @@ def migration_files(folder: Folder) -> dict[str, str]:
     paths. The node gets the names of all files, so that it can reject a folder that it would
     understand only in part. Raises OSError, and ValueError for a file that is not UTF-8."""
     path = Path(folder)
-    root, found = path.parent, [path]
+    root = path.parent
+    found = [path]
     if path.is_dir():
-        root, found = path, list[Path]()
+        root = path
+        found = list[Path]()
         for directory, subfolders, names in os.walk(path, onerror=_raise, followlinks=True):
             subfolders[:] = [name for name in subfolders if not name.startswith((".", "__"))]
             found += [Path(directory, name) for name in names if not name.startswith(".")]

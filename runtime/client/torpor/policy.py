@@ -206,7 +206,8 @@ def conversation(
         TorporError: The call failed. If every gateway had a transient problem, this is the most
             informative of their last ones.
     """
-    deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
+    deadline = now + timeout
+    retry_deadline = now + min(retry_timeout, timeout)
     backoff = Backoff(FIRST_PAUSE * (1 + chance), LONGEST_PAUSE)
     doubt = False  # This becomes true once an earlier try may have committed.
     latest: dict[str, Problem] = {}
@@ -319,7 +320,8 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         kind = str(document["type"])
         known = kind.startswith(PREFIX)
         detail = str(document["detail"])
-        request_id, unknown = document.get("request_id"), document.get("may_have_committed") is True
+        request_id = document.get("request_id")
+        unknown = document.get("may_have_committed") is True
         code = document.get("code")
         limit = document.get("limit")
     except (ValueError, LookupError, TypeError, AttributeError):

@@ -314,7 +314,8 @@ class Session:
         except BaseException:
             self._token = None
             raise
-        transaction.open, transaction.stale = True, not transaction.verifiable
+        transaction.open = True
+        transaction.stale = not transaction.verifiable
 
     def _repeats(self, seen: _Seen) -> Exchange[bool]:
         again = _Seen(seen.sql, seen.args)
@@ -335,7 +336,8 @@ class Session:
         if no page is left, or if the request has failed."""
         if self._cursor is None or self._cursor() is not buffer:
             return False
-        self._cursor, transaction = None, self._transaction
+        self._cursor = None
+        transaction = self._transaction
         # This error remains if the request is interrupted, so that the rows do not seem complete.
         buffer.error = TorporError(Problem("broken", "the query was interrupted: run it again"))
         try:
@@ -417,7 +419,8 @@ class Session:
 
     def _release(self) -> Exchange[None]:
         if self._token is not None:
-            call, self._token = self._call([], close=True), None
+            call = self._call([], close=True)
+            self._token = None
             # If the request fails, the session expires on the server.
             with contextlib.suppress(TorporError):
                 yield evolve(call, timeout=calls.CLOSE_S)
@@ -484,7 +487,8 @@ class Session:
                     transaction.aborted = problem
                 transaction.open = False
             raise Conflict(problem) from None
-        self._token, self.state = step.session, step.state
+        self._token = step.session
+        self.state = step.state
         may_have_ended = step.error is not None and step.error.type != "sql-error"
         if not (step.in_transaction or step.more or may_have_ended):
             self._has_temporary = step.session is not None
@@ -528,7 +532,8 @@ class TransactionSession(Session):
 
     def _observe(self, transaction: _Transaction, step: SessionStep) -> None:
         if step.error is not None and not step.in_transaction:
-            transaction.open, transaction.aborted = False, step.error
+            transaction.open = False
+            transaction.aborted = step.error
         else:
             super()._observe(transaction, step)
 

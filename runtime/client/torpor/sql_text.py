@@ -130,7 +130,8 @@ def _classified(text: str) -> Iterator[Sql]:
 
 def _main_verb(tokens: Iterator[str]) -> str:
     """The verb that follows the common table expressions."""
-    depth, previous = 0, ""
+    depth = 0
+    previous = ""
     for token in tokens:
         if depth == 0 and previous == ")" and (token in _QUERIES or token in _DML):
             return token

@@ -46,7 +46,8 @@ class Pages:
         """Take the response to :meth:`request`. Raises :class:`~torpor.errors.TorporError` if the
         query has failed."""
         if self._last is None and step.results and isinstance(first := step.results[0], Rows):
-            self.columns, self.types = first.columns, first.types
+            self.columns = first.columns
+            self.types = first.types
         self._last = step
         self._number += 1
         if step.error is not None:

@@ -25,7 +25,8 @@ bytearray and memoryview are allowed."""
 
 _BLOB: Final = "base64"
 _REAL: Final = "real"
-_LEAST, _MOST = -(1 << 63), (1 << 63) - 1
+_LEAST = -(1 << 63)
+_MOST = (1 << 63) - 1
 
 
 @frozen

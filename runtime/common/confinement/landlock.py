@@ -24,18 +24,27 @@ LEAST: Final = 2
 """The oldest usable version of Landlock's interface. ABI 1 forbids every rename between
 directories, which rqlited needs for its snapshots."""
 
-_CREATE, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+_CREATE = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
 _VERSION: Final = 1  # This is a flag of _CREATE.
-_BENEATH, _PORT = 1, 2  # These are the kinds of rules.
+_BENEATH: Final = 1  # This is the kind of rule for a path.
+_PORT: Final = 2  # This is the kind of rule for a TCP port.
 _NO_NEW_PRIVS: Final = 38  # This is an option of prctl().
 
-_EXECUTE, _WRITE_FILE, _READ_FILE, _READ_DIR = 1 << 0, 1 << 1, 1 << 2, 1 << 3
+_EXECUTE = 1 << 0
+_WRITE_FILE = 1 << 1
+_READ_FILE = 1 << 2
+_READ_DIR = 1 << 3
 _REMOVE: Final = 1 << 4 | 1 << 5  # These rights cover directories and files.
 # These rights cover directories and files, but no devices, sockets, pipes or links.
 _MAKE: Final = 1 << 7 | 1 << 8
-_REFER, _TRUNCATE, _IOCTL = 1 << 13, 1 << 14, 1 << 15
+_REFER = 1 << 13
+_TRUNCATE = 1 << 14
+_IOCTL = 1 << 15
 _FILE_RIGHTS: Final = _EXECUTE | _WRITE_FILE | _READ_FILE | _TRUNCATE | _IOCTL
-_BIND, _CONNECT = 1 << 0, 1 << 1
+_BIND = 1 << 0
+_CONNECT = 1 << 1
 _SCOPES: Final = 1 << 0 | 1 << 1  # The scopes are abstract sockets and signals.
 
 READ: Final = _READ_FILE | _READ_DIR

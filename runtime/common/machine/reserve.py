@@ -71,7 +71,8 @@ class DiskReserve:
     def guard(self, tasks: trio.Nursery, reserves: float = 2) -> Generator[None]:
         """Interrupt a transfer of unknown size when less than so many times the reserve is free.
         Raises OSError then."""
-        transfer, watching = trio.CancelScope(), trio.CancelScope()
+        transfer = trio.CancelScope()
+        watching = trio.CancelScope()
 
         async def watch() -> None:
             with watching, suppress(OSError):

@@ -50,7 +50,8 @@ class Durable:
         async with self._storing:
             if not self.changed:
                 return ""
-            self.changed, data = False, msgspec.json.encode(value)
+            data = msgspec.json.encode(value)
+            self.changed = False
             try:
                 with trio.CancelScope(shield=True):
                     await threads.run(write_atomic, self.path, data)

@@ -36,7 +36,8 @@ _DEEPEST: Final = 16
 _LARGEST: Final = 1 << 30
 """An upper bound on the bytes of a page. A page that rqlited is writing at this moment may appear
 to be larger, and is rejected."""
-_COMMAND, _CONFIGURATION = 0, 5
+_COMMAND = 0
+_CONFIGURATION = 5
 _CHUNK: Final = 1 << 20
 """Bytes of entries that are read before they are checked."""
 _ATTEMPTS: Final = 50
@@ -154,7 +155,8 @@ def between(path: Path, first: int, last: int) -> Iterator[Entry]:
             if complete and confirmed and chunk == other:
                 return
             if entries:
-                first, failures = entries[-1].index + 1, 0
+                first = entries[-1].index + 1
+                failures = 0
             elif (failures := failures + 1) == _ATTEMPTS:
                 raise Unreadable(f"no two readings of entry {first} agree")
 
@@ -162,7 +164,8 @@ def between(path: Path, first: int, last: int) -> Iterator[Entry]:
 def _chunk(file: BinaryIO, first: int, last: int) -> tuple[list[bytes], bool]:
     """Some consecutive entries from ``first`` on, and whether no more follow up to ``last``."""
     found: list[bytes] = []
-    size, previous = 0, None
+    size = 0
+    previous = None
     with suppress(*_MALFORMED):
         for key, value in _values(file, first.to_bytes(8)):
             index = int.from_bytes(key)

@@ -70,7 +70,8 @@ def _rows(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
 
     first = read(1)
     assert not first or first[20] == PAGE - USABLE
-    unused, trunk = {layout.LOCK_BYTE_PAGE}, layout.first_trunk(first)
+    unused = {layout.LOCK_BYTE_PAGE}
+    trunk = layout.first_trunk(first)
     while trunk:
         trunk, leaves = layout.read_trunk(read(trunk))
         unused.update(leaves)

@@ -49,9 +49,11 @@ VERSION: Final = 1
 """The outer file's ``user_version``."""
 EMPTY_HEAD: Final = 0
 """The head of an inner file without pages."""
-STATE_ROOT, PAGES_ROOT = 3, 4
-"""The root pages of the first two tables. Tables are only ever added after them, so they never
-move."""
+STATE_ROOT: Final = 3
+"""The root page of the first table."""
+PAGES_ROOT: Final = 4
+"""The root page of the second table. Tables are only ever added after these two, so their roots
+never move."""
 
 _OFFSET: Final = f"new.at % {PAGE}"
 _BYTES: Final = f"substr(new.bytes, 1, {STORED} - {_OFFSET})"

@@ -28,7 +28,8 @@ from runtime.common.pages.wal_view import FilesReplaced, ViewLost, WalView
 FREE: Final = bytes(STORED)
 """What a page reads as if it has no row."""
 FOREIGN_WRITE: Final = "another program has written to its file"
-_INTERIOR, _LEAF = 5, 13
+_INTERIOR = 5
+_LEAF = 13
 _MAX_DEPTH: Final = 20
 _BLOCK_PAGES: Final = 64
 """So many consecutive pages usually have the same parent, which has about 450 children."""
@@ -100,7 +101,8 @@ class _InteriorPage:
     def _search(self, key: int) -> int:
         """Return the index of the first cell whose key is not lower. A short statement decodes only
         the keys that it compares."""
-        indexes, key_at = range(self._count), partial(_key, self._page)
+        indexes = range(self._count)
+        key_at = partial(_key, self._page)
         self._searches += 1
         if self._searches == _SEARCHES_BEFORE_DECODING:
             self._keys = array("I", map(key_at, indexes))
@@ -169,20 +171,25 @@ class OuterFile:
         if state.head is None:
             raise Damaged("it has missed a write")
         _check_commits(state, self._view)
-        self._interior, self._parent, self._parents = {}, None, {}
+        self._interior = {}
+        self._parent = None
+        self._parents = {}
         if state.head != self.state.head:
             first = self._search(1)
             if first is None and state.head != layout.EMPTY_HEAD:
                 raise Damaged("its first page is missing")
-            self._first, self._next_trunk = first, layout.first_trunk(first or FREE)
-            self._trunks, self._free = set(), set()
+            self._first = first
+            self._next_trunk = layout.first_trunk(first or FREE)
+            self._trunks = set()
+            self._free = set()
         self.state = state
 
     def _follow_checkpoint(self) -> None:
         """Go on with the state that the checkpoint has left, if that has the same contents. Later
         writes are only in the new log, so they do not matter. Until that log has begun, the newest
         state is tried instead."""
-        head, self._current = self.state.head, False
+        head = self.state.head
+        self._current = False
         try:
             try:
                 self._view.rewind()
@@ -274,7 +281,8 @@ class OuterFile:
 
     def _leaf(self, key: int) -> bytes:
         """Return the leaf in which this key would be. Raises one of :data:`_MALFORMED`."""
-        number, parent = layout.PAGES_ROOT, None
+        number = layout.PAGES_ROOT
+        parent = None
         for _ in range(_MAX_DEPTH):
             if (interior := self._interior.get(number)) is None:
                 page = self._view.page(number)
@@ -284,7 +292,8 @@ class OuterFile:
                 if page[0] != _INTERIOR:
                     break
                 interior = self._interior[number] = _InteriorPage(page)
-            number, parent = interior.child(key), interior
+            number = interior.child(key)
+            parent = interior
         raise IndexError
 
     # The other tables.

@@ -41,7 +41,8 @@ def varint(value: int) -> bytes:
 def fields(data: bytes) -> Iterator[tuple[int, Any]]:
     """Yield the number and the value of each field of a message. A value is an int, or bytes.
     Raises ValueError if the message is malformed."""
-    at, end = 0, len(data)
+    at = 0
+    end = len(data)
     while at < end:
         tag, at = data[at], at + 1
         if tag & 7 == _FIXED_64:

@@ -79,7 +79,9 @@ class WalView(File):
     def __init__(self, files: Sequence[int]) -> None:
         self._files = list(files)
         self._live = len(files) == 3
-        self._salt, self._frames, self._size = b"", 0, 0
+        self._salt = b""
+        self._frames = 0
+        self._size = 0
         self._newest: dict[int, int] = {}
         """Page number → its last frame in this state."""
         self._ahead = 0, b""
@@ -137,7 +139,9 @@ class WalView(File):
 
     def _move(self, salt: bytes, frames: int, pages: int) -> None:
         if salt != self._salt or frames < self._frames:
-            self._salt, self._frames, self._newest = salt, 0, {}
+            self._salt = salt
+            self._frames = 0
+            self._newest = {}
         self._ahead, self._counter = (0, b""), (self._counter + 1) % (1 << 31)
         self._read_index(frames)
         file_bytes = os.fstat(self._files[0]).st_size if self._files else len(empty_file())

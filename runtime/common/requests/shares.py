@@ -36,7 +36,8 @@ class Shares:
     never gets more than ``most`` of them, if that is given."""
 
     def __init__(self, what: str, total: int, report: Report, most: int | None = None) -> None:
-        self.what, self.total = what, total
+        self.what = what
+        self.total = total
         self._report = report
         self._most = total if most is None else most
         self.used = 0
@@ -47,7 +48,8 @@ class Shares:
     def try_take(self, tenant: Tenant, amount: int = 1) -> bool:
         """Take ``amount`` units if the tenant may have them now, and return whether it has."""
         app = tenant[0]
-        of_app, held = self._of_app.get(app, 0) + amount, self._of_tenant.get(tenant, 0) + amount
+        of_app = self._of_app.get(app, 0) + amount
+        held = self._of_tenant.get(tenant, 0) + amount
         if self.used + amount > self.total or held > self._most:
             return False
         room = (self.total - self.used - amount + of_app) * HELD_PER_FREE / (HELD_PER_FREE + 1)
@@ -58,7 +60,8 @@ class Shares:
             allowed = held <= unused * LIGHT or unused >= room * RESERVE + held / HELD_PER_FREE
         if allowed:
             self.used += amount
-            self._of_app[app], self._of_tenant[tenant] = of_app, held
+            self._of_app[app] = of_app
+            self._of_tenant[tenant] = held
         return allowed
 
     def take(self, tenant: Tenant, amount: int = 1) -> None:

@@ -102,10 +102,8 @@ def load(
             for section in attrs.fields(Settings)
         }
     )
-    locations, whole = (
-        {key: location for key, (location, _) in given.items()},
-        Location(str(path or OVERRIDES)),
-    )
+    locations = {key: location for key, (location, _) in given.items()}
+    whole = Location(str(path or OVERRIDES))
     check_ports(settings, locations, whole)
     check_tls(settings.gateway, locations, whole, files=files)
     if settings.history.url and settings.history.secret_file is None:
@@ -241,7 +239,8 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
         if last < first:
             fail(f"the range {first}-{last} ends before it starts", *keys)
         ranges[kind] = range(first, last + 1)
-    http, raft = ranges["http"], ranges["raft"]
+    http = ranges["http"]
+    raft = ranges["raft"]
     all_keys = [f"database.port_range_{kind}_{end}" for kind in ranges for end in ("start", "end")]
     if http.start < raft.stop and raft.start < http.stop:
         fail(

@@ -58,7 +58,8 @@ def _one_of(value: Value, words: tuple[str, ...]) -> str:
 
 def _read_key(value: Value) -> ApiKey:
     entries = _entries(value, "an API key", {"application", "sha256"}, {"scope"})
-    application, digest = entries["application"], entries["sha256"]
+    application = entries["application"]
+    digest = entries["sha256"]
     try:
         DatabaseName(text_of(application, "an application's name"), "any")
     except InvalidName as error:

@@ -139,14 +139,16 @@ def _split_short(sql: str) -> tuple[tuple[str, str], ...]:
 
 
 def _split(sql: str) -> Iterator[tuple[str, str]]:
-    at, found = 0, False
+    at = 0
+    found = False
     while (begin := _skip(_BETWEEN, sql, at)) < len(sql):
         at = _skip(_TO_SEMICOLON, sql, begin)
         if at < len(sql) and sql[begin] in "cCeE" and _is_trigger(sql, begin):
             # As in sqlite3_complete(): a trigger ends with "; END".
             ends = (end.end() for end in _TRIGGER_END.finditer(sql, at) if end[1])
             at = _skip(_TO_SEMICOLON, sql, next(ends, len(sql)))
-        found, text = True, sql[begin:at]
+        found = True
+        text = sql[begin:at]
         yield text, verb(text)
     if not found:
         yield "", EMPTY
@@ -188,7 +190,9 @@ def verb(sql: str) -> str:
 
 def _after_with(sql: str) -> str:
     """The verb follows the parenthesis that closes the last table expression."""
-    bare, at, depth = _COMMENTS.sub(" ", sql), 0, 0  # without comments and quoted texts
+    bare = _COMMENTS.sub(" ", sql)  # without comments and quoted texts
+    at = 0
+    depth = 0
     for found in _VERB_AFTER_WITH.finditer(bare):
         depth += bare.count("(", at, found.end()) - bare.count(")", at, found.end())
         at = found.end()

@@ -200,7 +200,9 @@ class Request(Struct, array_like=True, tag=True):
         memory that costs nothing, but MessagePack would repeat them."""
         if len(self.statements) < 2:
             return self
-        texts, arguments, statements = dict[str, int](), dict[int, int](), list[Statement]()
+        texts = dict[str, int]()
+        arguments = dict[int, int]()
+        statements = list[Statement]()
         for n, statement in enumerate(self.statements):
             short = statement
             if (first := texts.setdefault(statement.sql, n)) < n:

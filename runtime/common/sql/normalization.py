@@ -97,7 +97,8 @@ def normalized(statements: Sequence[Statement]) -> Normalized:
     if not statements:
         # This is a step of a session that only fetches rows, or that closes the session.
         return _finished("(no statement)", "(no statement)")
-    parts, read = dict[str, Normalized](), 0
+    parts = dict[str, Normalized]()
+    read = 0
     for statement in statements[:_STATEMENTS]:
         part = _of_statement(statement.sql[:READ], statement.verb)
         parts[part.id] = part
@@ -115,7 +116,8 @@ def _of_statement(sql: str, verb: str) -> Normalized:
     if len(sql) == READ:
         # Drop the marker of the text's end, and the last token, which may be incomplete.
         del tokens[-2:]
-    text, shape = list[str](), list[str]()
+    text = list[str]()
+    shape = list[str]()
     previous = ""
     for index, (space, value, word, symbol) in enumerate(tokens):
         keyword = word.upper()

@@ -252,9 +252,11 @@ class Tokens:
             raise unauthorized(
                 f"the token's claim {issuer.database_claim!r} names no database and no pattern"
             ) from None
-        incarnation, generation = "", 0
+        incarnation = ""
+        generation = 0
         if issuer is _OWN:
-            incarnation, generation = claims["database_id"], claims["generation"]
+            incarnation = claims["database_id"]
+            generation = claims["generation"]
         row_limit = claims.get("row_limit", 0)
         if type(row_limit) is not int or not 0 <= row_limit < 2**31:
             raise unauthorized("the token's claim 'row_limit' must be a number of rows")

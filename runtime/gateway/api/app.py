@@ -94,7 +94,8 @@ class Gateway:
         self._sql = sql
         self._callers = callers
         self._rate_limits = rate_limits
-        self._scheduler, self._admission = sql.scheduler, admission
+        self._scheduler = sql.scheduler
+        self._admission = admission
         self._gates = gates
         self._log = log
         self._metrics = metrics
@@ -175,7 +176,9 @@ class Gateway:
         self, request: ClientRequest, identify: Identify[Any], send_error: SendError[Any]
     ) -> None:
         """Find the caller, answer the request, and report any failure."""
-        began, scheduler, admission = clock.monotonic(), self._scheduler, self._admission
+        began = clock.monotonic()
+        scheduler = self._scheduler
+        admission = self._admission
         ticket = request.ticket
         caller = _ANONYMOUS_CALLER
         problem: ApiError | None = None
@@ -195,7 +198,8 @@ class Gateway:
             if caller.app != ANONYMOUS:
                 admission.enter(ticket)
             try:
-                request.scheduler, request.admission = scheduler, admission
+                request.scheduler = scheduler
+                request.admission = admission
                 if request.query:
                     await scheduler.yield_if_large(ticket.tenant, request.query)
                 if admitted is not None or request.query:
@@ -245,20 +249,28 @@ class Gateway:
 
     def _classify(self, request: ClientRequest) -> None:
         """Fill in the ticket of a request whose caller is known."""
-        caller, ticket, name = request.caller, request.ticket, request.caller.databases
-        ticket.essential, ticket.waits = request.in_transaction, request.path in _POLLS
+        caller = request.caller
+        ticket = request.ticket
+        name = request.caller.databases
+        ticket.essential = request.in_transaction
+        ticket.waits = request.path in _POLLS
         if name != "*":
             pass  # A tenant's token is charged to its own pattern, whatever its request names.
         elif caller.scope == "admin" and request.path.startswith(_MANAGING) and not ticket.waits:
-            name, ticket.essential = MANAGEMENT, True
+            name = MANAGEMENT
+            ticket.essential = True
         else:
-            name, ticket.readmit = request.database, self._admission.readmit
+            name = request.database
+            ticket.readmit = self._admission.readmit
         ticket.tenant = caller.app, name
 
     async def forwarded(self, call: Call, work: Work) -> object:
         """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
-        began, app, ticket = clock.monotonic(), call.caller.app, call.ticket
-        status, problem_type = 200, ""
+        began = clock.monotonic()
+        app = call.caller.app
+        ticket = call.ticket
+        status = 200
+        problem_type = ""
         ticket.tenant = app, work.database
         ticket.essential = isinstance(work, Request) and work.resumes
         call = replace(call, caller=self._callers.checked(call.caller))
@@ -280,17 +292,20 @@ class Gateway:
             problem = (
                 error if isinstance(error, ApiError) else self._bug(call.request_id, call, error)
             )
-            status, problem_type = problem.status, problem.type
+            status = problem.status
+            problem_type = problem.type
             raise call.failure(problem) from None
         finally:
-            took, kind = clock.monotonic() - began, type(work).__name__
+            took = clock.monotonic() - began
+            kind = type(work).__name__
             self._log.access(call.request_id, "FORWARDED", kind, app, status, took, problem_type)
 
     async def submitted(self, frame: Submit) -> Submitted:
         """Answer a request of the node itself. It is retried as one with an idempotency key."""
         if not frame.endpoint:
             return Submitted(self._worker, frame.number)
-        request_id, endpoint = new_request_id(), self._submittable[frame.endpoint]
+        request_id = new_request_id()
+        endpoint = self._submittable[frame.endpoint]
         call = Call(
             Caller(frame.app, key_id=operations.LOCAL),
             request_id,

@@ -63,7 +63,8 @@ class Handlers:
             return self.executor.execute(replace(call, writes=False, idempotency_key=""), request)
         may_write = writes(request.statements)
         if call.idempotency_key and may_write:
-            request.key, request.digest = call.idempotency_key, statements.digest_of(call, request)
+            request.key = call.idempotency_key
+            request.digest = statements.digest_of(call, request)
         # A program may set a pragma with `exec` before its first write, so that must not fail.
         if may_write or call.endpoint == "exec":
             return missing.run(self.executor, call, request)
@@ -98,7 +99,8 @@ class Handlers:
         request.dry_run = body.dry_run
         outcome = await self._execute(call, request)
         statements.check(parsed, outcome, numbered=True)
-        results, more = b",".join(statements.answers(parsed, outcome)), statements.remarks(outcome)
+        results = b",".join(statements.answers(parsed, outcome))
+        more = statements.remarks(outcome)
         return b'{"success":true,"results":[%b]%b}' % (results, more and b"," + more)
 
     async def _rows(self, call: Call, name: str, sql: str) -> list[list[Any]]:
@@ -162,7 +164,8 @@ class Handlers:
         all. The node's own cursor is never shown, because it may be the name of a database that the
         key does not open."""
         body = bodies.parameters(call.body, bodies.Listing)
-        names, cursor = list[str](), body.cursor
+        names = list[str]()
+        cursor = body.cursor
         if "/" in cursor:
             raise ApiError(
                 "bad-request", "the cursor is a database's name: leave out its application"
@@ -198,7 +201,8 @@ class Handlers:
         """Drop a database. If the request has an id, only that incarnation is dropped, and the
         request succeeds if it was dropped already."""
         body = bodies.decode(call.body, bodies.Drop)
-        name, incarnation = checked(call, body.database), body.id or ""
+        name = checked(call, body.database)
+        incarnation = body.id or ""
         arguments = msgspec.json.encode(
             OneDatabase(app=call.app, name=name, incarnation=incarnation)
         )
@@ -235,7 +239,8 @@ def _request_of(
         raise ApiError("sql-refused", "the past is read-only: fork it, and write to the fork")
     if writes(parsed) and endpoint == "query":
         raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
-    request.consistency, request.wake = body.consistency, body.wake
+    request.consistency = body.consistency
+    request.wake = body.wake
     return request
 
 

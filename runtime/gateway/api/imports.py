@@ -82,7 +82,9 @@ class Imports:
         return orjson.dumps(orjson.loads(outcome) | msgspec.structs.asdict(findings))
 
     async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
-        limit, size, pending = _FREE_PAGES * self.sql.config.import_bytes, 0, bytearray()
+        limit = _FREE_PAGES * self.sql.config.import_bytes
+        size = 0
+        pending = bytearray()
         with path.open("xb") as file:
             async for piece in upload:
                 pending += piece
@@ -142,7 +144,8 @@ class Imports:
     async def _finish(
         self, call: Call, given: bodies.Import, staged: dict[str, Any], foreign_keys: bool
     ) -> bytes:
-        name, in_doubt = given.database, False
+        name = given.database
+        in_doubt = False
         try:
             how = {"replace": given.replace, "incarnation": call.caller.incarnation}
             try:

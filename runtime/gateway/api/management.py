@@ -40,7 +40,9 @@ class Management:
     def __init__(
         self, config: WorkerConfig, queues: Queues, storage: Storage, report: Report
     ) -> None:
-        self._config, self._queues, self._storage = config, queues, storage
+        self._config = config
+        self._queues = queues
+        self._storage = storage
         self._heavy = Shares("history requests", 8 * config.transfers, report, 2 * config.transfers)
         self._polls = Polls(queues)
         self._locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()
@@ -77,7 +79,8 @@ class Management:
         # The node has one event loop for all applications. So an application, or a tenant with a
         # token of its own, runs each operation once at a time, and then waits for as long as that
         # took.
-        loop, key = asyncio.get_running_loop(), (call.app, call.caller.databases, operation.name)
+        loop = asyncio.get_running_loop()
+        key = (call.app, call.caller.databases, operation.name)
         lock = self._locks.setdefault(key, asyncio.Lock())
         try:
             async with asyncio.timeout_at(call.deadline - call.timeout_s / 2):

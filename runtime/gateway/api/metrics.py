@@ -86,7 +86,9 @@ class RequestMetrics:
         if one has failed or was skipped, even if the response reports that with the status 200:
         the words of a text that SQLite has not accepted may be values.
         """
-        app, began, form = call.caller.app, time.monotonic(), UNKNOWN
+        app = call.caller.app
+        began = time.monotonic()
+        form = UNKNOWN
         if began >= self._spent_until.get(app, 0.0):
             form = normalized(statements)
             if (took := time.monotonic() - began) > _CACHED_S:

@@ -118,7 +118,9 @@ class Platform:
         queues: Queues,
         endpoints: Mapping[str, Endpoint],
     ) -> None:
-        self._config, self._callers, self._endpoints = config, callers, endpoints
+        self._config = config
+        self._callers = callers
+        self._endpoints = endpoints
         self._queues = queues
         table: dict[str, dict[str, _Handler]] = {
             "databases": {"GET": self._list, "POST": self._create},
@@ -220,7 +222,8 @@ class Platform:
 
     async def _create(self, request: _Request) -> object:
         body = bodies.decode(request.call.body, _Create)
-        name, seed = checked(request.call, body.name), body.seed
+        name = checked(request.call, body.name)
+        seed = body.seed
         # Validate the Host header now, before anything has changed.
         _host_of(request)
         if body.is_schema:
@@ -292,7 +295,8 @@ class Platform:
     def _shown(self, request: _Request, name: str, id_: str, sleeping: bool) -> dict[str, Any]:
         """Describe a database in Turso's format. ``Hostname`` is what a client puts after
         ``libsql://``."""
-        host, domain = _host_of(request), self._config.domain
+        host = _host_of(request)
+        domain = self._config.domain
         hostname = f"{host[0].decode()}/db/{name}/"
         if domain and "_" not in name:  # certificates do not cover such a label
             hostname = f"{name}.{domain}{(host[1] or b'').decode()}"
@@ -339,7 +343,8 @@ class _Resource:
         exchange: Exchange = scope[asgi.EXCHANGE]
         body = await exchange.read_all(_BODY_BYTES)
         call = begin_call(exchange, "", body, self.config.query_timeout_s)
-        name, host = scope["path_params"].get("name", ""), exchange.headers.get(b"host", b"")
+        name = scope["path_params"].get("name", "")
+        host = exchange.headers.get(b"host", b"")
         handler = self.handlers["GET" if exchange.method == "HEAD" else exchange.method]
         answer = await handler(_Request(call, name, query_as_json(exchange.query), host))
         await exchange.respond(orjson.dumps(answer))

@@ -47,7 +47,8 @@ class Polls:
         if not (given.get("wait") and (given.get("after") or given.get("since"))):
             return await self._queues.operate(operation, call, arguments)
         call.check()
-        loop, key = asyncio.get_running_loop(), (operation.name, arguments, call.caller.who)
+        loop = asyncio.get_running_loop()
+        key = (operation.name, arguments, call.caller.who)
         if (poll := self._polls.get(key)) is None:
             # The poll outlives the credential of its first call. Each call checks its own.
             shared = replace(call, caller=call.caller.unchecked())

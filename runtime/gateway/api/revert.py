@@ -120,8 +120,11 @@ class _Revert:
     _sandbox: Sandbox
 
     def __init__(self, call: Call, work: Revert, local: Local, permit: Permit, past: Past) -> None:
-        self._call, self._work, self._past = call, work, past
-        self._local, self._permit = local, permit
+        self._call = call
+        self._work = work
+        self._past = past
+        self._local = local
+        self._permit = permit
         self.doing = "reading the log"
         """What it is doing, for people."""
         self.ended = asyncio.Event()
@@ -132,10 +135,13 @@ class _Revert:
         self._is_open = False
 
     async def run(self, sandbox: Sandbox) -> Reverted:
-        call, work, writer = self._call, self._work, self._local.writer
+        call = self._call
+        work = self._work
+        writer = self._local.writer
         self._sandbox = sandbox
         await self._read_log()
-        self._target, request_id = self._page.target, self._page.request
+        self._target = self._page.target
+        request_id = self._page.request
         title = f"-- revert {work.position}, request {request_id}"
         statement = Statement(title, lexer.REVERT, ["skip"] if work.skip_conflicts else [], 0)
         digest = statements.digest_of(replace(call, endpoint="revert"), Request([statement]))
@@ -211,13 +217,15 @@ class _Revert:
             )
 
     async def _state(self, position: Position) -> Source:
-        database, incarnation = self._work.database, self._permit.incarnation
+        database = self._work.database
+        incarnation = self._permit.incarnation
         return await self._past.file(self._call, database, str(position), incarnation)
 
     async def _step(
         self, step: reverts.Step, *, lock: WriterState | None = None, past: tuple[str, ...] = ()
     ) -> Reply:
-        call, replica = self._call, self._local.replica
+        call = self._call
+        replica = self._local.replica
         if self._sandbox.source is not replica.source:
             raise restarted()
         call.check()

@@ -27,7 +27,8 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
     """Return all endpoints that need a key, in the order of ``/docs`` (R25). Sent from top to
     bottom, the examples before the management API leave only the imported database and, for a
     while, the fork behind. ``imports`` is the pool of concurrent imports."""
-    config, management = sql.config, sql.past.management
+    config = sql.config
+    management = sql.past.management
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
     out = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)

@@ -112,7 +112,9 @@ def check_closed(statements: Sequence[Statement]) -> None:
     """Raises :class:`ApiError` if a request without a session would leave its transaction open."""
     if len(statements) == 1 and statements[0].verb not in lexer.CONTROL:
         return
-    begun, savepoints, counts = False, list[str](), Counter[str]()
+    begun = False
+    savepoints = list[str]()
+    counts = Counter[str]()
     for statement in statements:
         if statement.verb in ("savepoint", "release"):
             *_, name = map(lexer.unquoted, filter(None, lexer.words(statement.sql, 3)))
@@ -126,7 +128,9 @@ def check_closed(statements: Sequence[Statement]) -> None:
         elif statement.verb in lexer.BEGINS:
             begun = True
         elif statement.verb in lexer.ENDS:
-            begun, savepoints, counts = False, [], Counter[str]()
+            begun = False
+            savepoints = []
+            counts = Counter[str]()
     if begun or savepoints:
         raise ApiError(
             "sql-refused",
@@ -194,7 +198,8 @@ def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool =
     ``numbered``: also name its index in ``queries``."""
     if outcome.error is None:
         return
-    where, done = "", len(outcome.results)
+    where = ""
+    done = len(outcome.results)
     if done < len(statements) and statements[done].entry >= 0 and (done or outcome.error.code):
         entry = statements[done].entry
         same = [n for n, statement in enumerate(statements) if statement.entry == entry]

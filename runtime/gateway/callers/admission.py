@@ -51,7 +51,8 @@ class Admission:
         ticket.pool.release(tenant)
         if ticket.bytes:
             self.bodies.release(tenant, ticket.bytes)
-        ticket.pool, ticket.bytes = None, 0
+        ticket.pool = None
+        ticket.bytes = 0
         self._tickets.remove(ticket)
 
     def hold(self, ticket: Ticket, size: int) -> None:

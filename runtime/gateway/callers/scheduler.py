@@ -183,7 +183,8 @@ class Scheduler:
         cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
         self._cpu_short = cpu_short
-        self._clock, self._cpu_clock = clock, cpu_clock
+        self._clock = clock
+        self._cpu_clock = cpu_clock
         self._loop = asyncio.get_running_loop()
         self._last = ANONYMOUS
         """The application of the latest request."""
@@ -216,10 +217,12 @@ class Scheduler:
         Set ``in_transaction`` if the request continues an open transaction, which may hold a write
         lock. Such requests get every other turn of their application, and are never rejected.
         """
-        now, (app, database) = self._clock(), tenant
+        now = self._clock()
+        (app, database) = tenant
         if app != ANONYMOUS:
             if app != self._last:
-                self._last, self._other_at = app, self._last_at
+                self._last = app
+                self._other_at = self._last_at
             self._last_at = now
         if app not in self._queues:
             if now < self._probed_at + SATURATED_S:
@@ -240,7 +243,8 @@ class Scheduler:
         return waiter
 
     def _probe(self, now: float) -> None:
-        self._probing, self._probed_at = True, now
+        self._probing = True
+        self._probed_at = now
         self._loop.call_soon(self._next_iteration)
 
     def _next_iteration(self) -> None:
@@ -249,7 +253,8 @@ class Scheduler:
             return
         self._queues = {app: queue for app, queue in self._queues.items() if queue}
         if self._queues:
-            now, cpu_time = self._clock(), self._cpu_clock()
+            now = self._clock()
+            cpu_time = self._cpu_clock()
             self._queue_time += min(now - self._probed_at, ITERATION_S)
             rejections = min(cpu_time - self._cpu_time, ITERATION_S) * REJECTIONS
             self._cpu_time = cpu_time

@@ -173,7 +173,8 @@ class Gates:
     def hold(self, hold: Hold, drained: Callable[[], None]) -> None:
         """Apply the node's frame. ``drained`` is called once no query is in flight."""
         counts = self._counts.get(hold.incarnation, _Counts())
-        counts.hold, counts.held_until = hold, self.clock() + hold.seconds
+        counts.hold = hold
+        counts.held_until = self.clock() + hold.seconds
         counts.drained = drained if counts.in_flight else None
         if not counts.in_flight:
             drained()
@@ -242,7 +243,9 @@ class Gates:
     def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
         active = counts.in_flight - counts.passive
         self.send(Used(0, self.worker, incarnation, counts.unreported, active))
-        counts.unreported, counts.reported_in_flight, counts.reported_at = 0, active, now
+        counts.unreported = 0
+        counts.reported_in_flight = active
+        counts.reported_at = now
 
     def _drop_if_idle(self, incarnation: str) -> None:
         counts = self._counts.get(incarnation)

@@ -46,7 +46,9 @@ class Reads:
     def __init__(
         self, sandboxes: Sandboxes, app: str, name: str, source: Source, baseline: int
     ) -> None:
-        self._sandboxes, self._source, self._baseline = sandboxes, source, baseline
+        self._sandboxes = sandboxes
+        self._source = source
+        self._baseline = baseline
         self._tenant = app, name
         self._loop = asyncio.get_running_loop()
         self._queue = deque[_Read]()

@@ -108,7 +108,9 @@ class Replica:
         sandboxes: Sandboxes,
     ) -> None:
         self.gate: Gate = gate
-        self._gates, self._upstream, self._report = gates, upstream, report
+        self._gates = gates
+        self._upstream = upstream
+        self._report = report
         self._files = ReplicaFiles.around(Path(gate.file))
         self._log_check = LogCheck(self._files)
         self._comparing = asyncio.Lock()
@@ -308,7 +310,8 @@ class Replica:
             token, batches, *_ = await self.position(permit, "strong", call.deadline)
             await self.reached(permit, WriterState(token, batches), call.deadline)
             return batches
-        strong, leases = consistency == "strong", self._gates.leases
+        strong = consistency == "strong"
+        leases = self._gates.leases
         while arrived >= self._barrier_at:
             if not strong and self.trusted and leases.covers(permit.incarnation, arrived):
                 break

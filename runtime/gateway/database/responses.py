@@ -47,7 +47,9 @@ def results_of(response: Response) -> list[dict[str, Any]]:
         results: list[Any] = [] if error else answer["results"]
         good = bool(results) and {*map(type, results)} <= {dict}
     except (ValueError, LookupError, AttributeError, TypeError):
-        error, results, good = "", [], False
+        error = ""
+        results = []
+        good = False
     if error:
         raise failure(str(error), write=False)
     if not good:

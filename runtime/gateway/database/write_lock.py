@@ -163,7 +163,8 @@ class Writer:
     """Writes to one replica's database."""
 
     def __init__(self, replica: Replica, services: Services) -> None:
-        self._replica, self._services = replica, services
+        self._replica = replica
+        self._services = services
         self._position: WriterState | None = None
         """The position after this writer's last batch, or None if the writer must take over
         first."""
@@ -225,7 +226,8 @@ class Writer:
         """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
         this right before :meth:`Storage.disk_failure`, so that no write fails with ``storage-low``
         in the moment before they have taken over."""
-        services, gate = self._services, self._replica.gate
+        services = self._services
+        gate = self._replica.gate
         if services.storage.takes_writes or not gate.replicated:
             return
         if await services.others_take_writes(gate.app, gate.name, deadline):
@@ -271,7 +273,8 @@ class Writer:
 
     def _next_group(self) -> list[_Write]:
         group: list[_Write] = []
-        size, keys = 0, set[str]()
+        size = 0
+        keys = set[str]()
         while self._queue and len(group) < GROUP and size < _GROUP_BYTES:
             write = self._queue[0]
             if group and (write.alone or group[0].alone or write.request.key in keys):
@@ -323,14 +326,16 @@ class Writer:
 
     async def _in_sandbox(self, group: list[_Write], position: WriterState) -> Reply:
         await self.yield_to_healthy(group[0].call.deadline)
-        gate, source = self._replica.gate, self._replica.source
+        gate = self._replica.gate
+        source = self._replica.source
         for write in group:
             restrict(write.request, write.call)
         deadline = group[0].call.deadline
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
         job = SandboxJob(source.name, [write.request for write in group], position)
-        tenant, calls = (gate.app, gate.name), [write.call for write in group]
+        tenant = (gate.app, gate.name)
+        calls = [write.call for write in group]
         return await self._services.sandboxes.run(tenant, source, job, calls, deadline, self.stages)
 
     async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
@@ -339,7 +344,8 @@ class Writer:
         origins: list[object] = []
         keyed = False
         for place, (write, outcome) in enumerate(ran):
-            request, error = write.request, outcome.error
+            request = write.request
+            error = outcome.error
             used_up = error is None or error.type in FINAL
             partial = bool(outcome.results) and not request.implicit
             if (
@@ -448,7 +454,8 @@ class Writer:
             self.release()
 
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
-        gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
+        gate = self._replica.gate
+        growth = growth_of(changes, keyed=keyed)
         storage = self._services.storage
         failure = storage.over_quota(gate.app, gate.incarnation, growth)
         if failure := failure or storage.over_max_size(gate.incarnation, changes):

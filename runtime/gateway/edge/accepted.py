@@ -35,7 +35,8 @@ class Accepted(asyncio.Protocol):
     _input: InputBuffer
 
     def __init__(self, owner: Owner) -> None:
-        self._owner, self._loop = owner, asyncio.get_running_loop()
+        self._owner = owner
+        self._loop = asyncio.get_running_loop()
         self.created_at = self.since = self._loop.time()
         """When the connection and its present phase began, in loop time."""
         self.blocked_since = 0.0

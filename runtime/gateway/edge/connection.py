@@ -78,7 +78,8 @@ class Connection(Accepted):
 
     def __init__(self, handler: Handler, client_timeout: float, owner: Owner) -> None:
         super().__init__(owner)
-        self._handler, self._client_timeout = handler, client_timeout
+        self._handler = handler
+        self._client_timeout = client_timeout
         self.websockets: Callable[[str, ByName], MessageHandler | None] = lambda _path, _headers: (
             None
         )
@@ -138,7 +139,8 @@ class Connection(Accepted):
         self._database = exchange.ticket.tenant[1]
         self._sent += exchange.sent
         if self._phase == _ANSWERING:
-            self._phase, self.since = _WAITING, self._loop.time()
+            self._phase = _WAITING
+            self.since = self._loop.time()
         if not exchange.response_complete:
             self.transport.close()  # the client must not take a part for the whole response
         elif not exchange.keep_alive:
@@ -283,7 +285,8 @@ class Connection(Accepted):
         """Nothing more can be sent, so let the handler and the task know."""
         self._ended = True
         for exchange in self._exchanges:
-            exchange.disconnected, exchange.ticket.cancelled = True, CLIENT_LEFT
+            exchange.disconnected = True
+            exchange.ticket.cancelled = CLIENT_LEFT
             exchange.notify()
         self._wake()
 
@@ -380,7 +383,8 @@ class Connection(Accepted):
 
     def _head_without_upgrade(self) -> bytes:
         """The request's head again, without its upgrade, for a new parser."""
-        method, version = self._parser.get_method(), self._parser.get_http_version()
+        method = self._parser.get_method()
+        version = self._parser.get_http_version()
         if method == b"CONNECT":
             raise httptools.HttpParserError("no tunnels here")
         lines = [b"%b %b HTTP/%b" % (method, self._url, version.encode())]
@@ -392,8 +396,10 @@ class Connection(Accepted):
 
     def on_message_begin(self) -> None:
         self._parts += _REQUEST
-        self._url, self._headers = b"", {}
-        self._phase, self.since = _HEAD, self._loop.time()
+        self._url = b""
+        self._headers = {}
+        self._phase = _HEAD
+        self.since = self._loop.time()
         self._fields = self._unread = self._received = self._length = self._pieces = 0
 
     def on_url(self, url: bytes) -> None:
@@ -422,7 +428,9 @@ class Connection(Accepted):
         exchange.keep_alive = (
             not self.leaving and parser.get_http_version() != "1.0" and parser.should_keep_alive()
         )
-        self._phase, self.since, self._unread = _BODY, self._loop.time(), 0
+        self._phase = _BODY
+        self.since = self._loop.time()
+        self._unread = 0
         # The parser has checked this header.
         self._length = int(self._headers.get(b"content-length", b"").strip().lstrip(b"0") or 0)
         self._exchanges.append(exchange)
@@ -461,4 +469,5 @@ class Connection(Accepted):
             self._exchanges[-1].more_body = False
             self._exchanges[-1].notify()
         else:  # it was answered before its whole body had come
-            self._phase, self.since = _WAITING, self._loop.time()
+            self._phase = _WAITING
+            self.since = self._loop.time()

@@ -88,7 +88,10 @@ class ClientRequest:
     def __init__(self, method: str, path: str, query: bytes, headers: ByName) -> None:
         self.id: str = new_request_id()
         self.ticket = Ticket()
-        self.method, self.path, self.query, self.headers = method, path, query, headers
+        self.method = method
+        self.path = path
+        self.query = query
+        self.headers = headers
 
 
 class Exchange(ClientRequest):
@@ -154,7 +157,8 @@ class Exchange(ClientRequest):
                 f"the request's body has more than {limit} bytes: send less at a time",
                 limit="body",
             )
-        body, ticket = b"".join(parts), self.ticket
+        body = b"".join(parts)
+        ticket = self.ticket
         if self.in_transaction and not continues(body):  # That was assumed while it was unknown.
             self.in_transaction = ticket.essential = False
             self.admission.readmit(ticket, ticket.tenant[1])
@@ -179,9 +183,11 @@ class Exchange(ClientRequest):
         """Begin a response, whose body follows in :meth:`write`. Without a ``length`` it is
         chunked."""
         head = head_of(status, content_type, headers + self.response_headers)
-        self.response_started, self._left = True, length
+        self.response_started = True
+        self._left = length
         if status == 304:  # Not Modified never has a body
-            framing, self._left = b"", 0
+            framing = b""
+            self._left = 0
         elif length is None:
             framing = b"transfer-encoding: chunked\r\n"
         else:

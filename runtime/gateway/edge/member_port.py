@@ -50,7 +50,8 @@ class MemberConnection(IncomingLink, Accepted):
 
     def check_timeouts(self, now: float) -> None:
         if self.has_received:
-            self.has_received, self.since = False, now
+            self.has_received = False
+            self.since = now
         elif now - self.since > KEEP_ALIVE_S:
             self.transport.abort()
 

@@ -85,7 +85,8 @@ class InputBuffer:
         self.read_paused = self.write_paused = False
         self._writable = asyncio.Event()
         self.unparsed = _NOTHING
-        self._reader, self._budget = reader, budget
+        self._reader = reader
+        self._budget = budget
         self._reading = True
         self._queued = False
 
@@ -128,7 +129,8 @@ class InputBuffer:
 
     def discard(self) -> None:
         """Discard the unparsed input, because nothing more will be parsed."""
-        self.unparsed, self.read_paused = _NOTHING, False
+        self.unparsed = _NOTHING
+        self.read_paused = False
         self._update()
 
     def pause_reading(self) -> None:

@@ -90,8 +90,10 @@ class WebSocket(Accepted):
         assert handshake.connection is not None
         super().__init__(owner)
         self._frames = handshake.connection
-        self.transport, self.tasks = transport, owner.tasks
-        self._handler, self._timeout = handler, timeout
+        self.transport = transport
+        self.tasks = owner.tasks
+        self._handler = handler
+        self._timeout = timeout
         self.costly = self._leaving = self._paused = False
         self._sending_bytes = 0
         self._closed_at = math.inf

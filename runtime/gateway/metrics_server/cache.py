@@ -38,5 +38,6 @@ class Shared(Generic[T]):
         try:
             return await self._make()
         finally:
-            now, (least, most) = time.monotonic(), FRESH_S
+            now = time.monotonic()
+            (least, most) = FRESH_S
             self._fresh_until = now + min(most, max(least, REST * (now - began)))

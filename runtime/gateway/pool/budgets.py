@@ -88,7 +88,8 @@ class Budgets:
     """The accounts of one worker."""
 
     def __init__(self, limits: Limits, report: Report) -> None:
-        self._limits, self._report = limits, report
+        self._limits = limits
+        self._report = report
         self._cores = cores.usable()
         self.accounts: set[Account] = set()
         self.caches = Shares("page caches", limits.worker_cache_bytes, report, limits.cache_bytes)

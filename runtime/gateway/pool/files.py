@@ -36,7 +36,8 @@ async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool)
     """Build an outer file from the upload in ``place``, a directory of
     :mod:`runtime.common.machine.uploads`. For the arguments and the result, see
     :func:`runtime.sandbox.files.import_build.copy`. Raises :class:`ApiError` and OSError."""
-    arguments, copies = (str(place), str(max(1, max_bytes))), (place / INNER).parent
+    arguments = (str(place), str(max(1, max_bytes)))
+    copies = (place / INNER).parent
     copies.mkdir(mode=0o700)
     try:
         findings = await _import_step(_IMPORT, *arguments, f"{foreign_keys:d}", f"{admin:d}")

@@ -125,10 +125,12 @@ class Sandbox:
         :class:`ApiError` if the job was cancelled or has exceeded its database's budget, and what
         :meth:`Stages.add` raises."""
         account = self.account
-        loop, channel = asyncio.get_running_loop(), account.process.channel
+        loop = asyncio.get_running_loop()
+        channel = account.process.channel
         self.reusable = False
         if not job.quick:  # A group of quick reads limits its own CPU time.
-            account.calls, account.repeatable = calls, job.session == "resume"
+            account.calls = calls
+            account.repeatable = job.session == "resume"
             account.began = account.wanted_at = clock.monotonic()
             if self.budgets.timer is None:
                 self.budgets.watch()
@@ -168,7 +170,8 @@ class Sandbox:
             unreadable = ApiError("unavailable", f"its files cannot be read: {error.strerror}")
             raise account.problem or Retry(unreadable) from None
         finally:
-            account.calls, account.began = (), None
+            account.calls = ()
+            account.began = None
             if account.process.stopped:
                 account.process.resume()
         if account.cache and not reply.keeps_cache:
@@ -292,7 +295,9 @@ class Sandboxes:
     def release(self, sandbox: Sandbox) -> None:
         """Give back a sandbox whose request or session is over. Its process is kept for reuse if
         possible, and killed otherwise."""
-        account, process, source = sandbox.account, sandbox.account.process, sandbox.source
+        account = sandbox.account
+        process = sandbox.account.process
+        source = sandbox.source
         self._budgets.accounts.remove(account)
         if account.cache:
             self._budgets.release_cache(account)

@@ -31,7 +31,8 @@ class Stages:
     :class:`ApiError`."""
 
     def __init__(self, limits: Limits, storage: Storage) -> None:
-        self._limits, self._storage = limits, storage
+        self._limits = limits
+        self._storage = storage
         self._file: IO[bytes] | None = None
         self._offsets = [0]
         """Where each stage begins, and then the end of the last."""
@@ -55,7 +56,8 @@ class Stages:
         self._offsets.append(end)
 
     async def read(self, index: int) -> bytes:
-        file, (begin, end) = self._file, self._offsets[index : index + 2]
+        file = self._file
+        (begin, end) = self._offsets[index : index + 2]
         assert file is not None
 
         def read() -> bytes:
@@ -75,7 +77,8 @@ class Stages:
         rqlited's write-ahead log however small its edit is, and a committed batch cannot wait.
         The database has ``in_use`` pages afterwards. ``deletes`` says that the batch may use the
         disk reserve, and ``grows`` that it takes pages."""
-        directory, needed = self._limits.scratch, pages * PAGE
+        directory = self._limits.scratch
+        needed = pages * PAGE
         if not directory or (needed <= STEP and self._storage.takes_writes):
             return
         keep_free = self._limits.keep_free

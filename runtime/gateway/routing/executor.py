@@ -63,7 +63,8 @@ class Executor:
         been checked. An error of a statement is in the outcome, and is not raised.
 
         ``files``: read these instead, which are no replica but, for example, a past state."""
-        began, error = clock.monotonic(), "internal-error"
+        began = clock.monotonic()
+        error = "internal-error"
         try:
             call.caller.check()
             if files is not None:
@@ -143,7 +144,9 @@ class Executor:
     async def _read_history(self, call: Call, request: Request) -> Outcome | None:
         """Read a hibernating database that has no sealed replica, as after a fork or a repair.
         Return None if the call has to be routed. One that goes on to a member is handled there."""
-        reader, app, name = self.sealed_reader, call.caller.app, request.database
+        reader = self.sealed_reader
+        app = call.caller.app
+        name = request.database
         if call.creates:
             return None
         if reader.gates.is_open(app, name) or (
@@ -159,7 +162,8 @@ class Executor:
         except (ApiError, Retry) as error:
             because = (error.problem if isinstance(error, Retry) else error).detail
         else:
-            outcome.asleep, because = True, "it has to be migrated first"
+            outcome.asleep = True
+            because = "it has to be migrated first"
             if not outcome.behind:
                 return outcome
         if request.wake == "never":

@@ -56,7 +56,8 @@ class Forwarding:
     """
 
     def __init__(self, context: ssl.SSLContext | None, clock: Callable[[], float]) -> None:
-        self._context, self._clock = context, clock
+        self._context = context
+        self._clock = clock
         self._links: dict[Hop, Link] = {}
         self._avoided: dict[Hop, float] = {}
 

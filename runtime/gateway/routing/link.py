@@ -165,7 +165,8 @@ class _Frames(asyncio.Protocol):
                 return
             if (end := at + HEADER.size + size) > len(data):
                 break
-            message, at = data[end - size : end], end
+            message = data[end - size : end]
+            at = end
             if kind == Kind.PIECE:
                 self._pieces.setdefault(number, []).append(message)
                 continue
@@ -210,7 +211,8 @@ class Link(_Frames):
         """Whether the link accepts further calls."""
         self.established = False
         """Whether the other end was verified and has greeted, so that calls may have reached it."""
-        self._peer, self._pings = peer, pings
+        self._peer = peer
+        self._pings = pings
         self._numbers = count(1)
         self._pending: dict[int, _Pending] = {}
         self._greeted = asyncio.Event()
@@ -261,7 +263,8 @@ class Link(_Frames):
         return answer
 
     async def _download(self, call: Call, work: Work, sink: Sink) -> None:
-        number, begun = next(self._numbers), False
+        number = next(self._numbers)
+        begun = False
         answer = self._submit(number, call, work, "")
         try:
             while (chunk := await answer) is not None:
@@ -311,7 +314,8 @@ class Link(_Frames):
         in sweeps instead of seconds, so that a pause of this worker is not blamed on the other
         end."""
         if not self._pending:
-            self._idle, self._silent_sweeps = True, 0
+            self._idle = True
+            self._silent_sweeps = 0
             self._timer = self._loop.call_later(IDLE_S if self.usable else 0, self.retire)
             return
         self._timer = self._loop.call_later(SWEEP_S, self._sweep)
@@ -403,7 +407,8 @@ class IncomingLink(_Frames):
     def __init__(self, answer: Answer, tasks: set[asyncio.Task[None]]) -> None:
         super().__init__()
         self.closed = self._loop.create_future()
-        self._answer, self._tasks = answer, tasks
+        self._answer = answer
+        self._tasks = tasks
         self._running: dict[int, asyncio.Task[None]] = {}
         self._tickets: dict[int, Ticket] = {}
         self._continued: dict[int, asyncio.Future[None]] = {}

@@ -176,7 +176,8 @@ class Queues:
             elsewhere = self._gates.is_stalled(key.app, key.name)
             self._send(DatabaseRequest(0, queue.pending, elsewhere=elsewhere, **key._asdict()))
         loop = asyncio.get_running_loop()
-        waiter, began = loop.create_future(), loop.time()
+        waiter = loop.create_future()
+        began = loop.time()
         queue.waiters[waiter] = None
         self._waiting += 1
         try:
@@ -187,7 +188,8 @@ class Queues:
                 if waiter.done():
                     # The node counts the wait for a slot from the first query of this queue. One
                     # that came later, and has most of its time left, requests a slot again.
-                    problem, early = waiter.exception(), 2 * loop.time() < began + deadline
+                    problem = waiter.exception()
+                    early = 2 * loop.time() < began + deadline
                     full = isinstance(problem, ApiError) and problem.type == "max-databases"
                     if not (full and queue.shortage and early):
                         waiter.result()

@@ -109,7 +109,8 @@ class _Server:
 def _addressed(call: Call, role: Role) -> Call:
     """Return the call with the flags for a member in this role. The role that this node was given
     is not passed on."""
-    relay, stand_in = role == "relay", role == "stand-in"
+    relay = role == "relay"
+    stand_in = role == "stand-in"
     if (call.relay, call.stand_in) == (relay, stand_in):
         return call
     return msgspec.structs.replace(call, relay=relay, stand_in=stand_in)
@@ -148,10 +149,15 @@ class Router:
         siblings: Siblings,
         send: Callable[[LeaderSuspected | ReplicaDamaged], None],
     ) -> None:
-        self._config, self._services, self._queues = config, services, queues
-        self._upstream, self._routes = upstream, routes
-        self._forwarding, self._siblings = forwarding, siblings
-        self._gates, self._storage = services.gates, services.storage
+        self._config = config
+        self._services = services
+        self._queues = queues
+        self._upstream = upstream
+        self._routes = routes
+        self._forwarding = forwarding
+        self._siblings = siblings
+        self._gates = services.gates
+        self._storage = services.storage
         self._locals: dict[str, Local] = {}
         """The databases that are awake on this node, by incarnation."""
         self._following: set[str] = set()
@@ -261,7 +267,8 @@ class Router:
         """Call ``here`` where ``place`` requires, with retries, and return its result. If that is
         on another node or worker, ``work`` is sent there instead. Raises :class:`ApiError`."""
         detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
-        until, name = math.inf, work.database
+        until = math.inf
+        name = work.database
         limiter = self._forwarded_calls if call.caller.forwarded else self._own_calls
         tries = 0
         while True:
@@ -318,7 +325,8 @@ class Router:
         """Try each member once as the leader. After the loop time ``detours_from``, also try each
         as a relay, and then one as a stand-in. ``tries`` is the number of earlier rounds. Raises
         :class:`Retry` if no member serves the call."""
-        permit, name = attempt.permit, attempt.work.database
+        permit = attempt.permit
+        name = attempt.work.database
         if permit is not None and (not call.may_be_forwarded or attempt.place == "any replica"):
             return await self._here(call, attempt)
         if permit is not None:
@@ -387,7 +395,8 @@ class Router:
         """Have one of ``members`` serve the call in this role. None stands for this node."""
         call, permit = _addressed(call, role), attempt.permit
         if members is None:
-            hop, result = None, await self._here(call, attempt)
+            hop = None
+            result = await self._here(call, attempt)
         else:
             # A call that may be repeated stops waiting when a new leader is elected.
             incarnation = ""
@@ -441,7 +450,8 @@ class Router:
         """Forward the call to this peer. Raises :class:`Retry` if it is unreachable or not a
         member. Waits a little, because right after a wake this node may not know yet that the peer
         serves."""
-        name, send = work.database, self._forwarding.send
+        name = work.database
+        send = self._forwarding.send
         server, call = self._servers.get((call.caller.app, name)), _addressed(call, "leader")
         if server is not None and server.hop is not None:
             if server.hop.peer == peer:

@@ -98,7 +98,9 @@ class SchemaGate:
         timeout_s: float,
     ) -> None:
         self._timeout_s = timeout_s
-        self._known, self._router, self._queues = known, router, queues
+        self._known = known
+        self._router = router
+        self._queues = queues
         self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         """A lock for each incarnation, which lets only one migration run at a time."""
@@ -224,7 +226,8 @@ class SchemaGate:
         call = call.with_timeout(call.timeout_s - _MARGIN_S, asyncio.get_running_loop().time())
         has = 0
         while (found := self._known.of(call.app, wanted.database)) is not None:
-            plan, last = found.plan, min(wanted.number, found.allowed)
+            plan = found.plan
+            last = min(wanted.number, found.allowed)
             # A new database gets many migrations in one commit. That commit stops at `previous`,
             # because an undo needs a position after that migration.
             number = max(has + 1, min(found.previous, last))

@@ -237,7 +237,8 @@ class SealedReader:
         self._ended(reading)
 
     def _count_read(self, incarnation: str) -> None:
-        now, tally = self.gates.clock(), self._tallies.get(incarnation)
+        now = self.gates.clock()
+        tally = self._tallies.get(incarnation)
         if tally is None or now > tally.began + FREQUENT_WITHIN_S:
             tally = self._tallies[incarnation] = _Tally(now)
         tally.reads += 1
@@ -250,8 +251,10 @@ class SealedReader:
         A check that is already running was sent too early for this query, so the query waits for it
         and then sends another. A check is kept until its response comes, even if no query waits for
         it. Otherwise a later check would take that response, and could miss a write."""
-        key, clock = (call.app, name), asyncio.get_running_loop().time
-        came, pauses = clock(), iter(RETRY_S)
+        key = (call.app, name)
+        clock = asyncio.get_running_loop().time
+        came = clock()
+        pauses = iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
             return None
         while self.gates.serving and not self.gates.is_open(*key):

@@ -182,8 +182,10 @@ class Sessions:
     def __init__(
         self, config: WorkerConfig, services: Services, router: Router, siblings: Siblings
     ) -> None:
-        self._config, self._services = config, services
-        self._router, self._siblings = router, siblings
+        self._config = config
+        self._services = services
+        self._router = router
+        self._siblings = siblings
         self._worker_id = randomness.name()
         self._open: dict[Token, Session] = {}
         self._ended = FIFOCache[Token, Session](_ENDED)
@@ -212,7 +214,8 @@ class Sessions:
         self._open[token] = session
         try:
             async with session.steps:
-                session.number, session.texts = request.step.number, request.texts()
+                session.number = request.step.number
+                session.texts = request.texts()
                 outcome = await self._step(call, session, request, request.step)
                 self._answered(session, outcome)
                 return outcome
@@ -241,7 +244,8 @@ class Sessions:
 
     def _unlock(self, session: Session) -> None:
         if session.locked_at is not None:
-            session.locked_at, session.written = None, {}
+            session.locked_at = None
+            session.written = {}
             session.local.writer.release()
 
     # Steps.
@@ -253,7 +257,8 @@ class Sessions:
         raises :class:`ApiError`; or :class:`Retry`, if nothing of the step has happened."""
         call = msgspec.structs.replace(call, stand_in=session.stand_in)
         outcome = Outcome([], state=request.state)
-        session.committed, session.calls = False, [call]
+        session.committed = False
+        session.calls = [call]
         try:
             await self._statements(call, session, request, outcome)
         except BaseException as error:
@@ -272,7 +277,8 @@ class Sessions:
         if step.close or not session.holds_something:
             self.end(session)
         else:
-            outcome.session, outcome.in_transaction = str(session.token), session.in_transaction
+            outcome.session = str(session.token)
+            outcome.in_transaction = session.in_transaction
         outcome.nonce = step.nonce
         return outcome
 
@@ -280,7 +286,9 @@ class Sessions:
         self, call: Call, session: Session, request: Request, outcome: Outcome
     ) -> None:
         writer = session.local.writer
-        rest, key, window = request.statements, request.key, len(request.statements)
+        rest = request.statements
+        key = request.key
+        window = len(request.statements)
         may_write = call.caller.may("write") and writes(rest)
         if may_write:
             await writer.yield_to_healthy(call.deadline)
@@ -335,13 +343,16 @@ class Sessions:
                         waiting=session.calls,
                     )
                     outcome.results += last
-                    session.committed, key = True, ""
+                    session.committed = True
+                    key = ""
                 self._unlock(session)
             if not rest:
                 return
 
     async def _run(self, call: Call, session: Session, request: Request) -> Reply:
-        replica, permit, sandbox = session.local.replica, session.permit, session.sandbox
+        replica = session.local.replica
+        permit = session.permit
+        sandbox = session.sandbox
         assert sandbox is not None
         mode = "open" if session.last is None else "resume"
 
@@ -402,7 +413,8 @@ class Sessions:
         outcome = Outcome(error=failure)
         if call.caller.may("write"):
             lost = Request([], key=request.key, rejected=request.rejected or outcome.error)
-            lost.database, lost.step = request.database, step
+            lost.database = request.database
+            lost.step = step
             outcome = await self._resolve(call, token, lost)
         outcome.nonce = step.nonce
         return outcome
@@ -441,7 +453,9 @@ class Sessions:
                     self.end(session, session.cancelled)
                 if session.sandbox is None:
                     return None
-                session.number, session.texts, session.answer = number, request.texts(), None
+                session.number = number
+                session.texts = request.texts()
+                session.answer = None
                 account = session.sandbox.account
                 try:
                     session.answer = await self._step(call, session, request, step)
@@ -546,7 +560,8 @@ class Sessions:
                     self.end(session, because)
 
     def _overdue(self, session: Session) -> str | None:
-        now, last = self._clock(), session.last
+        now = self._clock()
+        last = session.last
         if session.sandbox is not None and (problem := session.sandbox.account.problem):
             return problem.detail
         if session.cancelled:

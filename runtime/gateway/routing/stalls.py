@@ -61,10 +61,12 @@ class StallDetector:
 
     async def _monitor(self, gate: Gate) -> None:
         """Probe one rqlited until it has answered its queries."""
-        url, stalled = gate.url, self._gates.stalled
+        url = gate.url
+        stalled = self._gates.stalled
         try:
             while url in stalled or url in self._upstream.unanswered(SLOW_S):
-                alive, now = await self._is_alive(gate), self._gates.at(url)
+                alive = await self._is_alive(gate)
+                now = self._gates.at(url)
                 # The stall ends only when the gate is open. Behind a closed gate, rqlited is still
                 # being restarted and does not serve yet.
                 if alive and url in stalled and now is not None and now.open:

@@ -36,7 +36,8 @@ class Suspicion:
 
     def __init__(self, send: Callable[[LeaderSuspected], None], lag: Lag) -> None:
         self._lag = lag
-        self._send, self._loop = send, asyncio.get_running_loop()
+        self._send = send
+        self._loop = asyncio.get_running_loop()
         self._reported: dict[str, float] = {}
         """The loop time of the last report, by incarnation."""
         self._started: dict[str, tuple[int, float]] = {}
@@ -47,8 +48,10 @@ class Suspicion:
         self._watched: dict[Permit, float] = {}
         """Those of them that have not been reported yet, oldest first."""
         self._timer_is_set = False
-        self._slowest_s, self._slowest_until = 0.0, 0.0
-        """The time of the slowest recent success, and the loop time until which it counts."""
+        self._slowest_s = 0.0
+        """The duration of the slowest recent success."""
+        self._slowest_until = 0.0
+        """The loop time until which that success counts."""
 
     def opened(self, incarnation: str, run: int) -> None:
         """Note that the gate to this run of rqlited is open. Only the first time counts, because a
@@ -69,10 +72,12 @@ class Suspicion:
         now = self._loop.time()
         seconds = now - self._began.pop(permit, now)
         if served and (seconds >= self._slowest_s or now >= self._slowest_until):
-            self._slowest_s, self._slowest_until = seconds, now + _RECENT_S
+            self._slowest_s = seconds
+            self._slowest_until = now + _RECENT_S
 
     def _report_slow_calls(self) -> None:
-        now, slow_s = self._loop.time(), SUSPECT_AFTER_S
+        now = self._loop.time()
+        slow_s = SUSPECT_AFTER_S
         if now < self._slowest_until:
             slow_s = min(max(slow_s, 2 * self._slowest_s), SUSPECT_BY_S)
         for permit, began in [*self._watched.items()]:

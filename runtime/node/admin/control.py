@@ -60,7 +60,9 @@ class Control:
     def __init__(
         self, node: LocalNode, audit: AuditLog, respond: Callable[[int, frames.ToWorker], object]
     ) -> None:
-        self._node, self._audit, self._send = node, audit, respond
+        self._node = node
+        self._audit = audit
+        self._send = respond
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
         """The requests of gateway workers. The channel needs no bound of its own, because each
         worker limits its requests to the node."""
@@ -107,7 +109,8 @@ class Control:
     async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
         try:
             given = await _line(stream)
-            do, sent_at = given.pop("do", None), given.pop("sent_at", None)
+            do = given.pop("do", None)
+            sent_at = given.pop("sent_at", None)
             operation = OPERATIONS.get(str(do))
             if operation is None:
                 raise Rejected(f"{do!r} is not known; there are {', '.join(sorted(OPERATIONS))}")
@@ -135,7 +138,8 @@ class Control:
                 if pending.operation.waits:  # Unlike a change, a long poll can end at any point.
                     pending.scope.cancel()
         else:
-            caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
+            caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
+            given = msgspec.json.decode(frame.arguments)
             self._audit.record(
                 caller,
                 frame.operation,

@@ -25,7 +25,8 @@ _IDLE: Final = {"never": 0, "default": -1}
 
 class Databases(Service):
     def __init__(self, node: LocalNode, monitor: Monitor, max_size: int) -> None:
-        self._node, self._monitor = node, monitor
+        self._node = node
+        self._monitor = monitor
         self._max_size = max_size
         """The setting ``database.max_size``."""
 
@@ -35,7 +36,8 @@ class Databases(Service):
     # Listing and inspecting.
 
     def _page(self, given: operations.Paged) -> tuple[list[Record], str]:
-        prefix, cursor = given.prefix, given.cursor
+        prefix = given.prefix
+        cursor = given.cursor
         if given.app:
             prefix = f"{given.app}/{prefix}"
             cursor = cursor if "/" in cursor else f"{given.app}/{cursor}"
@@ -56,7 +58,8 @@ class Databases(Service):
     async def listed(self, given: operations.Paged) -> Page:
         """Return a page of databases, with the counts of all nodes. Torpor's own databases are
         listed only if the request names their application."""
-        known, names = self.known(given), self._node.names.shown()
+        known = self.known(given)
+        names = self._node.names.shown()
         if SYSTEM_APP not in (given.app, given.prefix.partition("/")[0]):
             known.rows[:] = [row for row in known.rows if row["app"] != SYSTEM_APP]
         records, _ = self._page(given)
@@ -110,7 +113,8 @@ class Databases(Service):
     @handles(operations.SET)
     async def configure(self, given: operations.SetDatabase) -> Changed:
         record = self._record(given)
-        after, replicas = record.preference.sleep_after, record.preference.replicas
+        after = record.preference.sleep_after
+        replicas = record.preference.replicas
         if isinstance(given.sleep_after, str):
             after = _IDLE[given.sleep_after]
         elif given.sleep_after is not msgspec.UNSET:
@@ -135,7 +139,8 @@ class Databases(Service):
     @handles(operations.RESIZE)
     async def resize(self, given: operations.SetDatabase) -> Changed:
         record = self._record(given)
-        after, replicas = record.preference.sleep_after, given.replicas or 0
+        after = record.preference.sleep_after
+        replicas = given.replicas or 0
         detail = await self._node.command(
             lambda number: SetPreference(
                 0,
@@ -156,7 +161,8 @@ class Databases(Service):
         state = self._node.state
         is_orphan = given.incarnation in state.orphans and request.caller.scope == "operator"
         chosen = given.incarnation if is_orphan else self._record(given).incarnation
-        sent, record = round(request.sent_at * 1e6), state.records.get(chosen)
+        sent = round(request.sent_at * 1e6)
+        record = state.records.get(chosen)
         lacking: tuple[str, ...] = ()
         if record is not None and record.phase == "quarantined":
             lacking = await self._monitor.lacking(record)

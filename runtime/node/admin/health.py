@@ -71,7 +71,8 @@ def failing(state: NodeState) -> set[str]:
 
 def _unhealthy(state: NodeState, now: int, peers: set[str]) -> dict[Health, set[str]]:
     """The incarnations that lack replicas, as far as this node knows by itself."""
-    lacking, others = advice.lacking(state), peers - {state.config.peer}
+    lacking = advice.lacking(state)
+    others = peers - {state.config.peer}
     apart = cut_off(state, now)
     found: dict[Health, set[str]] = {"degraded": set(), "unavailable": set()}
     for group in state.catalog.groups():
@@ -133,7 +134,8 @@ class Consumption:
     def sample(self) -> dict[str, float]:
         """Measure the node's use of memory, CPU and disk for the metrics. The CPU time never falls,
         even when a process ends."""
-        running, disk = self.rqliteds(), shutil.disk_usage(self.data_dir)
+        running = self.rqliteds()
+        disk = shutil.disk_usage(self.data_dir)
         for incarnation, process in running.items():
             before = self._seen.get(incarnation, 0.0)
             # If the CPU time has fallen, this is a new process, and all of its time counts.

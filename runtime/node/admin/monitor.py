@@ -90,10 +90,15 @@ class Monitor(Service):
         consumption: Consumption,
         settings: dict[str, str],
     ) -> None:
-        self._node, self._state, self._clock, self._names = node, node.state, node.clock, node.names
-        self._usage, self._consumption = usage, consumption
+        self._node = node
+        self._state = node.state
+        self._clock = node.clock
+        self._names = node.names
+        self._usage = usage
+        self._consumption = consumption
         self._directory = node.data_dir
-        network, me = node.network, node.peer
+        network = node.network
+        me = node.peer
         self.sizes = sizes
         self._names.given |= state_files.read(node.data_dir / NAMES, dict[str, str]) | {me: name}
         self._name = PeerQuery(network, me, "name", str, lambda _: name)
@@ -241,7 +246,8 @@ class Monitor(Service):
             if finding not in shared
         ]
         found += shared_settings.differences(settings)
-        turn, connected = Turn(self._state, self._clock()), self._node.network.connected()
+        turn = Turn(self._state, self._clock())
+        connected = self._node.network.connected()
         return found + [
             advice.without_response(turn, peer, connected=peer in connected)
             for peer in sorted(others - reported.keys())
@@ -250,7 +256,8 @@ class Monitor(Service):
     def _row(self, record: Record, live: set[str], cut_off: set[str]) -> dict[str, Any]:
         """Combine the counts of all nodes for one database. Queries are added up, because only one
         node counts each. Wakes are not, because every member counts each."""
-        creation, nothing = record.creation, (0, 0, 0, 0, False, False)
+        creation = record.creation
+        nothing = (0, 0, 0, 0, False, False)
         counts = {
             peer: self._counts[peer].get(creation.incarnation, nothing)
             for peer in self._state.known
@@ -336,7 +343,8 @@ class Monitor(Service):
         lacking |= health.failing(self._state)
         counts: Counts = {}
         for key in incarnations.split():
-            use, size = self._usage.databases.get(key, Use()), self.sizes.get(key, 0)
+            use = self._usage.databases.get(key, Use())
+            size = self.sizes.get(key, 0)
             replacing = key in self._state.awake and self._state.replicas[key].state == "replacing"
             if any(
                 figures := (use.queries, use.last_used, use.wakes, size, key in lacking, replacing)
@@ -357,10 +365,12 @@ class Monitor(Service):
         return advice.worst_first(found)[:PROBLEMS]
 
     def _own_replica(self, incarnation: str) -> ReplicaReport:
-        replica, now = self._state.replicas.get(incarnation), self._clock()
+        replica = self._state.replicas.get(incarnation)
+        now = self._clock()
         if replica is None:
             return ReplicaReport(lacking=not self._state.syncing)
-        hourly, hour = self._usage.databases.get(incarnation, Use()).hourly, self._usage.hour
+        hourly = self._usage.databases.get(incarnation, Use()).hourly
+        hour = self._usage.hour
         names = self._names.shown()
         return ReplicaReport(
             replica.state,

@@ -30,7 +30,10 @@ class Nodes(Service):
     def __init__(
         self, node: LocalNode, monitor: Monitor, gateway: GatewayHost, joins: JoinServer | None
     ) -> None:
-        self._node, self._monitor, self._gateway, self._joins = node, monitor, gateway, joins
+        self._node = node
+        self._monitor = monitor
+        self._gateway = gateway
+        self._joins = joins
         self._urls = PeerQuery(node.network, node.peer, "gateway url", str, self._report_url)
 
     async def cluster_status_fields(self) -> dict[str, Any]:
@@ -64,7 +67,8 @@ class Nodes(Service):
     async def retire(self, given: operations.Retire) -> Changed:
         """Retire a node. This method only collects the facts that other nodes know, and the engine
         decides (:mod:`protocol.drop.guards`)."""
-        peer, force = self._node.peer_named(given.peer), given.force
+        peer = self._node.peer_named(given.peer)
+        force = given.force
         sole = await self._monitor.sole_writes(peer) if force == "running" else ()
         responds = sole is not None and await self._monitor.answers(peer)
         detail = await self._node.command(

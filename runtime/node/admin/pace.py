@@ -46,7 +46,8 @@ class Pace:
         since, before = min(
             self._samples, key=lambda sample: (sample[1], -sample[0]), default=(now, 0)
         )
-        done, took = self._done(left, living) - before, now - since
+        done = self._done(left, living) - before
+        took = now - since
         if not (done and left):
             return []
         past = f"Databases repaired or moved: {done} in the last {roughly(took)}, {len(left)} to go"

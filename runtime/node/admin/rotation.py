@@ -121,11 +121,18 @@ class Rotation(Service):
         gateway: GatewayHost,
         halt: Callable[[str], None],
     ) -> None:
-        state, network, data_dir = node.state, node.network, node.data_dir
-        self._node, self._state, self._me, self._data_dir = node, state, node.peer, data_dir
-        self._keyring, self._network = keyring, network
+        state = node.state
+        network = node.network
+        data_dir = node.data_dir
+        self._node = node
+        self._state = state
+        self._me = node.peer
+        self._data_dir = data_dir
+        self._keyring = keyring
+        self._network = network
         self.credentials = credentials(keyring)
-        self._supervisor, self._gateway = supervisor, gateway
+        self._supervisor = supervisor
+        self._gateway = gateway
         self._halt = halt
         self._file = state_files.Durable(data_dir / FILE)
         self._saved = state_files.read(self._file.path, _Report)
@@ -138,9 +145,11 @@ class Rotation(Service):
         self._tried: dict[str, tuple[float, float]] = {}
         """Incarnation → when its drain failed first, and last."""
         self._gateways: tuple[bytes, ...] = ()
-        self._storing, self._changed = trio.Lock(), trio.Event()
+        self._storing = trio.Lock()
+        self._changed = trio.Event()
         keyring.retired = lambda: state.retired
-        keyring.on_greeted, keyring.on_excluded = self._on_greeted, self._on_excluded
+        keyring.on_greeted = self._on_greeted
+        keyring.on_excluded = self._on_excluded
         network.serve(_EXCHANGE, self._on_exchange)
         self._hold = PeerQuery(network, self._me, "hold replica", bool, self._on_hold)
         self._release = PeerQuery(network, self._me, "release replica", bool, self._on_release)
@@ -152,7 +161,8 @@ class Rotation(Service):
     async def rotate(self, given: operations.RotateSecret) -> operations.Rotation:
         """Make a new secret, and pass it to the live nodes. Raises :class:`Rejected`, with nothing
         changed."""
-        state, trust = self._state, {*map(self._node.peer_named, given.trust)}
+        state = self._state
+        trust = {*map(self._node.peer_named, given.trust)}
         reports = [*(await self._exchange(self._node.live())).values(), self._report()]
         if state.syncing or len(reports) < majority(len(state.known)):
             raise Rejected(
@@ -188,7 +198,8 @@ class Rotation(Service):
 
     def _progress(self) -> operations.Rotation:
         """Return how far the last rotation is, by the last reports of the live nodes."""
-        keyring, known = self._keyring, set(self._state.known)
+        keyring = self._keyring
+        known = set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > clock.now()), default=None)
         opens = [str(finding) for finding in self._findings() if finding.kind != "secret-untrusted"]
@@ -201,7 +212,8 @@ class Rotation(Service):
             opens.append(_TOKENS_KEPT)
         if keyring.rotations:
             opens += _FOR_EVER
-        number, have = keyring.current.number, self._names(known & keyring.holders)
+        number = keyring.current.number
+        have = self._names(known & keyring.holders)
         detail = f"secret {number} is current, and is on {have}"
         return operations.Rotation(
             detail if number else "the secret was never rotated",
@@ -270,7 +282,8 @@ class Rotation(Service):
                 self._changed = trio.Event()
                 own = self._report()
                 if (kept := _Report(own.secret, own.holders, own.trusted)) != self._saved:
-                    self._saved, self._file.changed = kept, True
+                    self._saved = kept
+                    self._file.changed = True
                     self._gateway.send(None, TrustGateways(None, self.trusted(self._gateways)))
                 if self._keyring.rotations:
                     await self._exchange(
@@ -287,12 +300,15 @@ class Rotation(Service):
         """Return those of the engine's trusted gateways that belong to nodes which the keyring
         admits. The engine's list is not enough, because a node may have become known with an older
         secret."""
-        self._gateways, views = fingerprints, self._state.peers
+        self._gateways = fingerprints
+        views = self._state.peers
         admitted = {view.fingerprint for peer, view in views.items() if self._keyring.admits(peer)}
         return tuple(fingerprint for fingerprint in fingerprints if fingerprint in admitted)
 
     def _report(self, to: str = "") -> _Report:
-        keyring, state, known = self._keyring, self._state, frozenset(self._state.known)
+        keyring = self._keyring
+        state = self._state
+        known = frozenset(self._state.known)
         if not state.process:  # The engine has not read its store yet.
             return self._saved
         if len(keyring.holders) > 4 * limits.KNOWN_NODES:
@@ -364,13 +380,15 @@ class Rotation(Service):
         Raises OSError."""
         keyring = self._keyring
         async with self._storing:
-            merged, before = keyring.merged(rotations), keyring.current
+            merged = keyring.merged(rotations)
+            before = keyring.current
             if merged == keyring:
                 return
             await threads.run(identity.store, self._data_dir, merged)
             keyring.rotations = merged.rotations
             if keyring.current.id != before.id:
-                keyring.holders, self._trusted = {self._me}, {self._me, *keyring.current.members}
+                keyring.holders = {self._me}
+                self._trusted = {self._me, *keyring.current.members}
                 log.info("cluster secret rotated", number=keyring.current.number)
             self.credentials = credentials(keyring)
             self._gateway.use_token_keys(self.credentials.token_keys)
@@ -411,7 +429,8 @@ class Rotation(Service):
                 for incarnation in self._report().stale
                 if self._node.coordinates(self._outdated_on(incarnation))
             ]
-            counts, until = self._awake(), trio.current_time() + RETRY_S
+            counts = self._awake()
+            until = trio.current_time() + RETRY_S
             queue = sorted(
                 own, key=lambda incarnation: (incarnation not in self._tried, -counts[incarnation])
             )
@@ -428,12 +447,15 @@ class Rotation(Service):
             await self._restart_database(queue.pop())
 
     async def _restart_database(self, incarnation: str) -> None:
-        now, record = trio.current_time(), self._state.records.get(incarnation)
+        now = trio.current_time()
+        record = self._state.records.get(incarnation)
         first, last = self._tried.get(incarnation, (now, now - 2 * RETRY_S))
         if record is None or self._outdated(incarnation) is None or now < last + RETRY_S:
             return
-        members, secret = self._node.live() & {*record.peers, self._me}, self._keyring.current.id
-        subject, forced = f"{secret} {incarnation}", now > first + FORCE_AFTER_S
+        members = self._node.live() & {*record.peers, self._me}
+        secret = self._keyring.current.id
+        subject = f"{secret} {incarnation}"
+        forced = now > first + FORCE_AFTER_S
         # Wait until every live member has the new secret. Otherwise those without it would stay
         # behind, and they may be the only quorum.
         ready = forced or members <= self._keyring.holders

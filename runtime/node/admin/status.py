@@ -27,7 +27,8 @@ from torpor.node_names import with_names
 
 class Status(Service):
     def __init__(self, node: LocalNode, monitor: Monitor) -> None:
-        self._node, self._monitor = node, monitor
+        self._node = node
+        self._monitor = monitor
 
     @handles(operations.WHOAMI)
     def whoami(self, _given: Arguments, request: Request) -> operations.Whoami:
@@ -90,7 +91,8 @@ class Status(Service):
         return views.node(self._node.state, self._node.clock())
 
     def _described(self, view: views.NodeView) -> dict[str, Any]:
-        node, names = of(view), self._node.names.shown()
+        node = of(view)
+        names = self._node.names.shown()
         del node["advice"]
         for described in (node, *node["peers"]):
             described["name"] = names[described["peer"]]

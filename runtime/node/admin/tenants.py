@@ -26,7 +26,9 @@ NAMED: Final = 3
 
 class Tenants(Service):
     def __init__(self, node: LocalNode, usage: Usage, gateway: GatewayHost) -> None:
-        self._node, self._usage, self._gateway = node, usage, gateway
+        self._node = node
+        self._usage = usage
+        self._gateway = gateway
         self._cancel = PeerQuery(node.network, node.peer, "cancel", bool, self._cancel_here)
 
     def problems(self) -> list[Finding]:
@@ -52,7 +54,8 @@ class Tenants(Service):
             f"the running statements and the sessions of {creation.app}/{creation.name} are "
             "cancelled. Its clients can send new ones, unless you revoke their tokens"
         )
-        state, names = self._node.state, self._node.names.shown()
+        state = self._node.state
+        names = self._node.names.shown()
         if missed := set(state.known) - state.retired - reached.keys():
             shown = ", ".join(sorted(names.get(peer, peer) for peer in missed))
             detail += f". These nodes did not respond, and may still run some: {shown}"

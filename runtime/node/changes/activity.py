@@ -38,8 +38,10 @@ class Activity(Service):
     """``running`` returns this node's rqlited processes."""
 
     def __init__(self, node: LocalNode, running: Callable[[], tuple[Run, ...]]) -> None:
-        self._state, self._running = node.state, running
-        self._process, self._sequence = randomness.name(), 0
+        self._state = node.state
+        self._running = running
+        self._process = randomness.name()
+        self._sequence = 0
         self._changed: dict[str, dict[str, int]] = {}
         """For each followed application, the sequence number of each database's last sign. The
         newest comes last."""
@@ -84,7 +86,8 @@ class Activity(Service):
     async def wait(self, name: Name, deadline: float, missed: Callable[[], bool]) -> None:
         """Return at the next sign of this database or application, at ``deadline`` on trio's clock,
         or when the node stops. ``missed`` returns whether a sign has come already."""
-        event, waiters = trio.Event(), self._waiting.setdefault(name, set())
+        event = trio.Event()
+        waiters = self._waiting.setdefault(name, set())
         waiters.add(event)
         self._wanted.set()
         try:
@@ -124,7 +127,8 @@ class Activity(Service):
         for run, state in self._logs.items():
             if state != before.get(run):
                 self._sign(run.spec.incarnation, again=True)
-        now, local = trio.current_time(), {run.spec.incarnation for run in self._logs if run.ready}
+        now = trio.current_time()
+        local = {run.spec.incarnation for run in self._logs if run.ready}
         for incarnation in [key for key, due in self._again.items() if due <= now]:
             record = self._state.records.get(incarnation)
             remote = record is not None and record.phase == "active" and incarnation not in local

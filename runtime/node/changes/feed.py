@@ -71,8 +71,11 @@ class Feed(Service):
     def __init__(
         self, node: LocalNode, histories: Histories, logs: Logs, activity: Activity, secret: bytes
     ) -> None:
-        self._node, self._state, self._histories = node, node.state, histories
-        self._logs, self._activity = logs, activity
+        self._node = node
+        self._state = node.state
+        self._histories = histories
+        self._logs = logs
+        self._activity = activity
         self._key = hmac.digest(secret, b"torpor change feed", "sha256")
         self._readers = WeakValueDictionary[str, trio.Semaphore]()
         node.network.serve("changes", self._serve)
@@ -147,7 +150,8 @@ class Feed(Service):
 
     @handles(operations.CHANGES)
     async def changes(self, given: operations.Follow, request: Request) -> operations.Changes:
-        record, activity = request.record, self._activity
+        record = request.record
+        activity = self._activity
         name = record.creation.app, record.creation.name
         cursor = self._verified(given.after, record) if given.after else None
         deadline = trio.current_time() + (given.wait if cursor else 0)
@@ -168,7 +172,8 @@ class Feed(Service):
         :class:`Rejected`."""
         if (record := self._state.records.get(read.incarnation)) is None:
             raise Rejected("the database was dropped", "no-such-database")
-        me, connected = self._node.peer, self._node.network.connected()
+        me = self._node.peer
+        connected = self._node.network.connected()
         # A node that was just killed is still live, but has no connection, so it comes last.
         members = sorted(
             self._node.live().intersection(record.peers),
@@ -237,15 +242,18 @@ class Feed(Service):
     async def changed(
         self, given: operations.Since, request: Request
     ) -> operations.ChangedDatabases:
-        caller, activity = request.caller, self._activity
+        caller = request.caller
+        activity = self._activity
         if not (app := caller.app or given.app):
             raise Rejected("an operator key has no application: name one as `app`", "bad-request")
         if given.app not in ("", app):
             raise Rejected(f"this key is of the application {app}", "forbidden")
-        deadline, token = trio.current_time() + given.wait, given.since
+        deadline = trio.current_time() + given.wait
+        token = given.since
         while True:
             signs = activity.since(app, token)
-            names, token = activity.watch_all(app) if signs is None else signs, activity.token
+            names = activity.watch_all(app) if signs is None else signs
+            token = activity.token
             for pattern in (given.match, caller.databases):
                 names = [name for name in names if fnmatchcase(name, pattern)]
             if names or signs is None or trio.current_time() >= deadline or self._state.may_exit:

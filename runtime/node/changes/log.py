@@ -106,7 +106,8 @@ class Logs:
         run_of: Callable[[str], Run | None],
     ) -> None:
         self._directories = directories
-        self._histories, self._run_of = histories, run_of
+        self._histories = histories
+        self._run_of = run_of
         self._at_rest: dict[str, _AtRest] = {}
 
     def forget(self, incarnation: str) -> None:
@@ -170,7 +171,8 @@ class Logs:
     ) -> Page:
         """Read on from a cursor, in history or in the replica's log. ``count`` is the number of
         batches that the database was seen to have in ``generation``."""
-        at, found = Position(cursor.generation, cursor.index), dict[int, _Logged]()
+        at = Position(cursor.generation, cursor.index)
+        found = dict[int, _Logged]()
         while True:
             writes, reached = await read(cursor.incarnation, at)
             if reached.generation > generation:
@@ -187,7 +189,8 @@ class Logs:
         """Return how many batches the database has, and whether this replica's log has them. If it
         hibernates, the count includes the writes up to the index ``through``, even if the other
         members have woken without this one."""
-        key, run = record.incarnation, self._run_of(record.incarnation)
+        key = record.incarnation
+        run = self._run_of(record.incarnation)
         files = self._directories.replica(record.creation.internal, key)
         if record.phase != "hibernating" or run is not None:
             if run is None or not run.ready or run.spec.generation != record.generation.number:

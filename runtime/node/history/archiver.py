@@ -83,8 +83,12 @@ class Archiver:
         tasks: trio.Nursery,
         keep_s: float,
     ) -> None:
-        self._state, self._directories, self._reserve = state, directories, reserve
-        self._run_of, self._tasks, self._keep_s = run_of, tasks, keep_s
+        self._state = state
+        self._directories = directories
+        self._reserve = reserve
+        self._run_of = run_of
+        self._tasks = tasks
+        self._keep_s = keep_s
         self._threads = trio.CapacityLimiter(THREADS)
         self._long_threads = trio.CapacityLimiter(THREADS)
         self._compared_bytes = 0
@@ -178,7 +182,8 @@ class Archiver:
         not be forced to the disk, and a member that joins has one too."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             return
-        generation, history = replica.record.generation, self.history(incarnation)
+        generation = replica.record.generation
+        history = self.history(incarnation)
         if not generation.evicted or history.path.exists():
             async with self.log_lock(incarnation):
                 self._linked(incarnation, await self.thread(history.begin, generation))
@@ -204,7 +209,8 @@ class Archiver:
     ) -> list[Segment]:
         """See :class:`protocol.effects.Archive`. The replica may run."""
         await self.link(incarnation)
-        history, position = self.history(incarnation), Position(generation, through)
+        history = self.history(incarnation)
+        position = Position(generation, through)
 
         def copy(files: ReplicaFiles | None) -> tuple[list[Segment], bool]:
             if files is None:
@@ -244,7 +250,8 @@ class Archiver:
     async def first_write_time(self, replica: Replica, after: Position) -> float | None:
         """When the first change after a position was made, in Unix seconds: a write in the history
         or the log, committed or not, or the beginning of a generation. None: there is none."""
-        history, generation = self.history(replica.incarnation), replica.record.generation.number
+        history = self.history(replica.incarnation)
+        generation = replica.record.generation.number
 
         def find() -> int | None:
             timeline = history.timeline()
@@ -324,8 +331,11 @@ class Archiver:
         all that it knows to be committed is archived durably first."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             return None
-        internal, generation = replica.internal, replica.record.generation
-        number, committed, last_write = generation.number, generation.index, 0
+        internal = replica.internal
+        generation = replica.record.generation
+        number = generation.number
+        committed = generation.index
+        last_write = 0
         if (files := self.files(internal, incarnation, number)) is None:
             await self.link(incarnation)
         else:
@@ -350,7 +360,8 @@ class Archiver:
         the present one. Raises :class:`Gap` if this node lacks the first of them."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             raise Gap("this node has no replica of the database")
-        generation, history = replica.record.generation, self.history(incarnation)
+        generation = replica.record.generation
+        history = self.history(incarnation)
         number = generation.number
         first = after.index if after.generation == number else generation.index
         if after.generation > number or not (
@@ -369,7 +380,8 @@ class Archiver:
             through = max(first, await self.applied(files))
 
         def read() -> tuple[list[Write], Position]:
-            found, size = list[Write](), 0
+            found = list[Write]()
+            size = 0
             source = partial(history.between, number) if archived else partial(log_writes, files)
             for write in source(first, through):
                 found.append(write)
@@ -418,7 +430,8 @@ class Archiver:
 
         rqlited changes its only snapshot in place. Until that is synced, the history and the rest
         of the log are the only durable copy of the database, whatever ``history.keep`` is."""
-        files, generation = run.files, self._directories.generation(run.files)
+        files = run.files
+        generation = self._directories.generation(run.files)
         # Below the reserve nothing is archived, so the log keeps all that history lacks. It may
         # take only half of the reserve for that, because deletes need the rest.
         if generation is None or 2 * self._reserve.free() < self._reserve.wanted:
@@ -484,7 +497,8 @@ class Archiver:
             self.on_archived(files.incarnation, Position(generation, through))
 
     async def _after_snapshot(self, run: Run, generation: int) -> None:
-        files, history = run.files, self.history(run.files.incarnation)
+        files = run.files
+        history = self.history(run.files.incarnation)
         try:
             with self._holding_snapshot(files):
                 position = Position(generation, snapshot_index(files))

@@ -18,7 +18,8 @@ from runtime.common.sql.messages import Effect
 
 Value = int | float | str | bytes | None
 
-_EXECUTE, _EXECUTE_QUERY = 2, 6
+_EXECUTE = 2
+_EXECUTE_QUERY = 6
 _DOUBLE: Final = struct.Struct("<d")
 
 
@@ -87,7 +88,8 @@ def effect_of(origin: dict[str, Any]) -> Effect | None:
 
 def statement(data: bytes) -> tuple[str, list[Value]]:
     """The text of a statement, and its positional arguments."""
-    sql, args = "", list[Value]()
+    sql = ""
+    args = list[Value]()
     for number, value in fields(data):
         if number == 1:
             sql = as_bytes(value).decode()

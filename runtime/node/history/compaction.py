@@ -161,7 +161,9 @@ def _groups(
         full = len(group) == _MOST_SOURCES or size + sizes.get(segment, 0) > most_bytes
         if group and (full or len(periods | period) > 1 or _separate(group[-1], segment, window)):
             yield group
-            group, periods, size = [], set[int](), 0
+            group = []
+            periods = set[int]()
+            size = 0
         group.append(segment)
         periods |= period
         size += sizes.get(segment, 0)

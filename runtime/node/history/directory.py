@@ -222,7 +222,8 @@ class History:
         if not index:
             return None
         self.archive(files, generation, snapshot_end(files)[1])
-        timeline, end = self.timeline(), LogEnd(generation, term, index)
+        timeline = self.timeline()
+        end = LogEnd(generation, term, index)
         origin = Origin(self.id, end.position, term)
         if not timeline.holds(origin):
             after = min(index, timeline.archived(generation))
@@ -240,7 +241,8 @@ class History:
         self, files: ReplicaFiles, generation: int, archived: int, through: int, idle_since: int
     ) -> list[Segment]:
         self.create()
-        (term, snapshot), after = snapshot_end(files), archived
+        (term, snapshot) = snapshot_end(files)
+        after = archived
         if after < snapshot and [e.term for e in _entries(files, snapshot, snapshot)] != [term]:
             # The leader sent this snapshot. Entries that it has replaced may still be in the log.
             after = snapshot
@@ -275,7 +277,8 @@ class History:
         if (source := snapshot_file(files)) is None or verification.may_be_torn(files):
             return None
         position = Position(generation, int(source.name.split("-")[1]))
-        timeline, latest = self.timeline(), clock.now_ns()
+        timeline = self.timeline()
+        latest = clock.now_ns()
         with suppress(Gap):
             plan = timeline.plan(Origin(self.id, position))
             own = [step.segment for step in plan.steps if step.segment.history == self.id]
@@ -287,7 +290,8 @@ class History:
             latest = max(times)
 
         def state() -> object:
-            found, wal = source.stat(), source.with_name(f"{source.name}-wal")
+            found = source.stat()
+            wal = source.with_name(f"{source.name}-wal")
             if snapshot_file(files) != source or (wal.exists() and wal.stat().st_size):
                 raise FileNotFoundError(source)
             return found.st_ino, found.st_size, found.st_mtime_ns
@@ -356,7 +360,8 @@ class History:
                 or known.size != pages.size
                 or 2 * len(numbers) > len(pages.changed(None))
             ):
-                parent, numbers = "", pages.changed(None)
+                parent = ""
+                numbers = pages.changed(None)
             generation, index = position
             segment = Segment(
                 self.id, generation, index, index, "checkpoint", latest, id=pages.id, parent=parent
@@ -402,12 +407,10 @@ class History:
         return link
 
     def _mark(self, generation: Generation, kind: segments.Kind) -> Segment | None:
-        number, index, origin, end = (
-            generation.number,
-            generation.index,
-            generation.origin,
-            generation.end,
-        )
+        number = generation.number
+        index = generation.index
+        origin = generation.origin
+        end = generation.end
         for segment in self.segments():
             same = (segment.history, segment.position, segment.origin, segment.end)
             if segment.kind in (kind, "link") and same == (self.id, (number, index), origin, end):

@@ -77,7 +77,8 @@ def add_history(
         submit: Has a gateway worker run a request of the node.
         tasks: A nursery that outlives all services.
     """
-    state, history = node.state, settings.history
+    state = node.state
+    history = settings.history
 
     def limit(app: str) -> int:
         return quotas.history_limit(state, node.clock(), app, settings.database.max_size_per_app)

@@ -105,7 +105,8 @@ class Leftovers(Service):
     async def run(self) -> None:
         """Sweep whenever the leftovers change or the disk is short, and otherwise once a minute,
         until cancelled."""
-        seen, due = (-1, -1), 0.0
+        seen = (-1, -1)
+        due = 0.0
         while True:
             await timeouts.sleep_until_poll(_POLL_S)
             changes = self.directories.moves, self.dropped.changes
@@ -119,10 +120,12 @@ class Leftovers(Service):
             except (OSError, HistoryError) as error:
                 # Leftovers that are not deleted only take disk space.
                 log.warning("leftovers not deleted", because=str(error))
-            seen, due = changes, trio.current_time() + _AGAIN_S
+            seen = changes
+            due = trio.current_time() + _AGAIN_S
 
     async def _sweep(self, *, scan: bool) -> None:
-        notes, records = dict(self.dropped.notes), self.node.state.records
+        notes = dict(self.dropped.notes)
+        records = self.node.state.records
         if scan:
             found = await threads.run(self.directories.aside)
             self._aside = {
@@ -139,7 +142,8 @@ class Leftovers(Service):
             for key, note in notes.items()
             if key not in records
         ]
-        needless, now = list[Kept](), clock.earliest()
+        needless = list[Kept]()
+        now = clock.earliest()
         needed = views.scarce(self.node.state, self.node.clock())
         short = self.reserve.spare() < self.reserve.wanted
         for leftover in kept:
@@ -163,7 +167,8 @@ class Leftovers(Service):
     async def _superseded(self, kept: Kept) -> bool:
         """Return whether a replica that was set aside is superseded, and can be deleted early.
         Without this check, each restore would leave a whole copy of the database behind."""
-        record, archiver = self.node.state.records.get(kept.incarnation), self.histories.archiver
+        record = self.node.state.records.get(kept.incarnation)
+        archiver = self.histories.archiver
         if record is None or kept.aside is None:
             return False
         return await archiver.thread(
@@ -183,7 +188,9 @@ class Leftovers(Service):
 
 
 def _measure(aside: Aside) -> Kept:
-    app, size, files = "", 0, 0
+    app = ""
+    size = 0
+    files = 0
     with suppress(InvalidName):
         app = DatabaseName.of_internal(aside.files.name).app
     # The size cannot be read if the replica never had rows, or if its process was killed.

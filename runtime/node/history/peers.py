@@ -25,7 +25,9 @@ from runtime.node.network.rpc import Handler, PeerRejected, PeerUnreachable
 
 T = TypeVar("T")
 
-_PROGRESS, _LIST, _READ = "history progress", "history list", "history read"
+_PROGRESS = "history progress"
+_LIST = "history list"
+_READ = "history read"
 _NAMES: Final = 3000
 """Names in one response. Each has at most 255 bytes."""
 _PIECE: Final = bounds.REQUEST_BYTES
@@ -65,7 +67,9 @@ class Peers:
     """The client and the server of the protocol by which nodes read each other's histories."""
 
     def __init__(self, network: Network, archiver: Archiver, unarchived: Unarchived) -> None:
-        self._network, self._archiver, self._unarchived = network, archiver, unarchived
+        self._network = network
+        self._archiver = archiver
+        self._unarchived = unarchived
         self.transfers: Final = trio.CapacityLimiter(_TRANSFERS)
         for kind, respond in (
             (_PROGRESS, self._progress),

@@ -84,8 +84,11 @@ class Prebuilds(Service):
         reserve: DiskReserve,
         tasks: trio.Nursery,
     ) -> None:
-        self._state, self._directories, self._histories = node.state, directories, histories
-        self._reserve, self._tasks = reserve, tasks
+        self._state = node.state
+        self._directories = directories
+        self._histories = histories
+        self._reserve = reserve
+        self._tasks = tasks
         self._builds: dict[tuple[str, Origin], _Build] = {}
         """By incarnation and origin. An origin always has the same contents (H1)."""
         self.orders: Final = PeerQuery(node.network, node.peer, "prebuild", Report, self._on_order)
@@ -133,7 +136,8 @@ class Prebuilds(Service):
     async def _size(self, order: Order) -> int:
         """Estimate the bytes of the origin. History counts recent writes by their compressed size,
         or lacks them, so the present size of the origin's database counts too."""
-        origin, history = order.generation.origin, self._histories.history(order.incarnation)
+        origin = order.generation.origin
+        history = self._histories.history(order.incarnation)
         source = self._state.replicas.get(origin.history)
 
         def estimate() -> int:
@@ -180,7 +184,8 @@ class Prebuilds(Service):
         # rqlited copies the file when it starts, and an old replica may still be there by then.
         if self._reserve.spare() < 2 * build.size:
             raise OSError(errno.ENOSPC, "the disk has no room for two more copies")
-        history, origin = self._histories.history(order.incarnation), order.generation.origin
+        history = self._histories.history(order.incarnation)
+        origin = order.generation.origin
 
         def write() -> None:
             build.place.mkdir(parents=True, exist_ok=True)

@@ -58,8 +58,12 @@ class Retention(Service):
         keep_s: float,
         limit: Callable[[str], int],
     ) -> None:
-        self._state, self._directories, self._archiver = state, directories, archiver
-        self._reserve, self._keep_s, self._limit = reserve, keep_s, limit
+        self._state = state
+        self._directories = directories
+        self._archiver = archiver
+        self._reserve = reserve
+        self._keep_s = keep_s
+        self._limit = limit
         self._changed: set[str] = set()
         self._usage: dict[str, int] = {}
         """Bytes of each history that is not small."""
@@ -90,7 +94,8 @@ class Retention(Service):
         return compaction.Window(self._archiver.cutoff(), keep, self.bookmarks(history))
 
     def problems(self) -> list[Finding]:
-        cutoff, counts = self._archiver.cutoff(), defaultdict[str, int](int)
+        cutoff = self._archiver.cutoff()
+        counts = defaultdict[str, int](int)
         self._shortened = {
             history: found
             for history, found in self._shortened.items()
@@ -193,7 +198,8 @@ class Retention(Service):
 
     async def _collect(self, history: History) -> None:
         """Delete the history of a database that this node is no member of, after a while."""
-        state, archiver = self._state, self._archiver
+        state = self._state
+        archiver = self._archiver
         # Without a record, and without knowing of a drop, this node may have lost its store.
         known = history.id in state.records
         with suppress(ValueError):

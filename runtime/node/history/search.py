@@ -25,8 +25,10 @@ from runtime.node.history.transfer import Transfer
 SEARCH_S: Final = 5.0
 """After this time a search returns what it has found, with a cursor."""
 _READ_BYTES: Final = 4 << 20
-_FIRST_PIECE, _LARGEST_PIECE = 1 << 10, 1 << 15
-"""The numbers of log entries that a search decodes at one time."""
+_FIRST_PIECE: Final = 1 << 10
+"""The number of log entries that a search decodes first."""
+_LARGEST_PIECE: Final = 1 << 15
+"""The most log entries that a search decodes at one time."""
 _SET_BACK_NS: Final = 5 * 10**9
 """A write whose time is so much before that of an earlier write shows that a clock was set back."""
 
@@ -92,7 +94,8 @@ class Filter:
     """Keep :attr:`Effect.rows`, which may be large."""
 
     def matches(self, part: Part) -> bool:
-        grep, table = self.grep.casefold(), self.table.casefold()
+        grep = self.grep.casefold()
+        table = self.table.casefold()
         if grep and not any(grep in text.casefold() for text in part.statements):
             return False
         tables = part.effect.tables if part.effect is not None else {}
@@ -140,7 +143,8 @@ async def _entries(
     found: list[Entry] = []
     gaps: list[str] = []
     for generation in reversed(timeline.generations()):
-        above, steps = None, timeline.steps(generation)
+        above = None
+        steps = timeline.steps(generation)
         tokens: dict[int, int] = {}
         if 0 < max((step.segment.time for step in steps), default=0) < transfer.cutoff():
             # A bookmark keeps these writes, and those that followed may have expired.
@@ -233,7 +237,8 @@ async def writes_after(
     that they reach. At the end of history, that is ``after`` itself. Ranges that have expired are
     skipped, and a generation is followed by one that has the same contents. Raises :class:`Gap` at
     a restore or an import, and :class:`Unavailable` if a member might have a missing range."""
-    timeline, generation = transfer.timeline(history), after.generation
+    timeline = transfer.timeline(history)
+    generation = after.generation
     for segment, first, last in timeline.steps(generation):
         if last <= after.index:
             continue
@@ -272,7 +277,8 @@ def _repeats(link: Segment, start: Position, timeline: Timeline) -> bool:
 
 
 def _first_writes(history: History, step: Step) -> tuple[list[Write], int]:
-    found, size = list[Write](), 0
+    found = list[Write]()
+    size = 0
     for write in history.writes(step):
         found.append(write)
         if (size := size + len(write.command)) >= _READ_BYTES:
@@ -304,7 +310,8 @@ async def _in_generation(
     """Return the index that this generation had reached at ``time``, or None if it began later, and
     whether a later write was seen. Raises :class:`Gap` if history cannot tell."""
     link = timeline.link(generation)
-    end, steps = timeline.end(generation), timeline.steps(generation)
+    end = timeline.end(generation)
+    steps = timeline.steps(generation)
     checkpoints = [
         checkpoint for checkpoint in timeline.checkpoints() if checkpoint.generation == generation
     ]
@@ -316,7 +323,8 @@ async def _in_generation(
         steps.append(Step(Segment(link.history, generation, end, end, "idle"), end, end))
     reached = link.through if link else 0
     known = reached if link is not None and link.time <= time else None
-    doubt, later = link is None, False
+    doubt = link is None
+    later = False
     steps.sort(key=lambda step: step[1:])
     for place, step in enumerate(steps):
         segment = step.segment
@@ -391,7 +399,8 @@ def _set_back(history: History, step: Step, time: int, peak: int) -> int:
 def _until(history: History, step: Step, time: int) -> tuple[int, bool]:
     """Return the index of the last write before the first one that is later than ``time``, or 0 if
     there is none, and whether there is such a later write."""
-    last, later = 0, False
+    last = 0
+    later = False
     for write in history.writes(step):
         later = later or write.time > time
         last = last if later else write.index

@@ -55,7 +55,11 @@ _HEADER: Final = struct.Struct(">cII")
 _WRITE: Final = struct.Struct(">QQI")
 _SHAPE: Final = struct.Struct(">II")
 """The first block of a checkpoint: the page size in bytes, and the number of pages in the file."""
-_WRITES, _SIZE, _HASHES, _PAGES, _END = b"w", b"s", b"h", b"p", b"e"
+_WRITES = b"w"
+_SIZE = b"s"
+_HASHES = b"h"
+_PAGES = b"p"
+_END = b"e"
 _ALL: Final = range(1 << 62)
 _CHECKPOINT_ID: Final = re.compile(r"[0-9a-f]{32}")
 
@@ -243,8 +247,10 @@ def publish(path: Path, segment: Segment) -> None:
 
 
 def _pack(file: BinaryIO, shape: Segment, writes: Iterable[Write]) -> Segment:
-    writer, block = _Writer(file), bytearray()
-    latest, last = 0, shape.after
+    writer = _Writer(file)
+    block = bytearray()
+    latest = 0
+    last = shape.after
     for index, time, command in writes:
         if not last < index <= shape.through:
             raise ValueError(f"write {index} is out of order, or not in its segment's range")
@@ -302,7 +308,8 @@ def read_entries(
     the end."""
     if segment.empty if segment is not None else path.name.endswith(".idle"):
         return
-    first, stop = _ALL.start, _ALL.stop
+    first = _ALL.start
+    stop = _ALL.stop
     # A merged segment may be large, so only the blocks with these indexes are decompressed.
     if segment is not None and indexes.start > segment.after + 1:
         first = _block_with(path, segment, indexes.start)
@@ -369,7 +376,8 @@ def _hashes(run: bytes, size: int) -> bytes:
 def hash_pages(file: BinaryIO) -> Pages:
     """Hash every page of a SQLite file. Raises ValueError unless the file is a complete SQLite file
     or empty, and OSError."""
-    head, length = os.pread(file.fileno(), 18, 0), os.fstat(file.fileno()).st_size
+    head = os.pread(file.fileno(), 18, 0)
+    length = os.fstat(file.fileno()).st_size
     if not length:
         return Pages(4096, b"")
     size = int.from_bytes(head[16:])
@@ -385,7 +393,8 @@ def write_pages(
 ) -> None:
     """Write these pages of ``source`` as a checkpoint, into the draft ``path``."""
     with path.open("xb") as file:
-        writer, size = _Writer(file), pages.size
+        writer = _Writer(file)
+        size = pages.size
         writer.block(_SIZE, _SHAPE.pack(size, len(pages.hashes) // HASH))
         for at in range(0, len(numbers), _BLOCK // size):
             some = numbers[at : at + _BLOCK // size]
@@ -430,7 +439,8 @@ def read_pages(
     empty file, also its pages. ``poll`` is called for each block, and may raise to cancel. Raises
     :class:`Damaged` and OSError."""
     wanted = (_SIZE, _HASHES) if into is None else (_SIZE, _HASHES, _PAGES)
-    hashes, size = bytearray(), 0
+    hashes = bytearray()
+    size = 0
     for path, segment in chain:
         numbers: Sequence[int] = ()
         listed = b""
@@ -445,13 +455,15 @@ def read_pages(
                     into.truncate(count * size)
             elif kind == _HASHES:
                 numbers = struct.unpack_from(f">{len(block) // (4 + HASH)}I", block)
-                listed, at = block[4 * len(numbers) :], 0
+                listed = block[4 * len(numbers) :]
+                at = 0
                 for first, n in _runs(numbers):
                     hashes[first * HASH : (first + n) * HASH] = listed[at : (at := at + n * HASH)]
             elif into is not None:
                 if not size or _hashes(block, size) != listed:
                     raise Damaged(segment.name, "a page does not have its hash")
-                view, at = memoryview(block), 0
+                view = memoryview(block)
+                at = 0
                 for first, n in _runs(numbers):
                     into.seek(first * size)
                     into.write(view[at : (at := at + n * size)])

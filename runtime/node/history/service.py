@@ -87,9 +87,12 @@ class Histories(Service):
         keep_s: float,
         limit: Callable[[str], int],
     ) -> None:
-        self._state, self._directories, self._reserve = state, directories, reserve
+        self._state = state
+        self._directories = directories
+        self._reserve = reserve
         self._tasks = tasks
-        self._live, self._keep_s = live, keep_s
+        self._live = live
+        self._keep_s = keep_s
         self.archiver: Final = Archiver(state, directories, reserve, run_of, tasks, keep_s)
         self.retention: Final = Retention(state, directories, self.archiver, reserve, keep_s, limit)
         self._unarchived = Unarchived(state, self.archiver, tasks)
@@ -141,7 +144,8 @@ class Histories(Service):
         """Estimate the bytes of a database whose generation has not run on this node yet. Returns
         None if it has run, or if this node lacks its origin. It blocks, and may be called in any
         thread."""
-        generation, incarnation = record.generation, record.incarnation
+        generation = record.generation
+        incarnation = record.incarnation
         files = self._directories.replica(record.creation.internal, incarnation)
         if generation.origin.history and self._directories.generation(files) != generation.number:
             with suppress(HistoryError):
@@ -161,7 +165,8 @@ class Histories(Service):
         self, incarnation: str, generation: Generation, sources: Sequence[Peer] = ()
     ) -> None:
         """See :class:`protocol.effects.Fetch`."""
-        history, origins = self.history(incarnation), [generation.origin]
+        history = self.history(incarnation)
+        origins = [generation.origin]
         if (end := generation.end) is not None:
             origins.append(Origin(incarnation, end.position, end.term))
             self._givers[incarnation] = sources
@@ -187,7 +192,8 @@ class Histories(Service):
 
     def _others(self, peers: Iterable[Peer]) -> tuple[list[Source], list[Peer]]:
         """The other nodes among these: the live ones, and those that are down."""
-        live, others = self._live(), sorted({*peers} - {self._state.config.peer})
+        live = self._live()
+        others = sorted({*peers} - {self._state.config.peer})
         up: list[Source] = [OtherNode(self._peers, peer) for peer in others if peer in live]
         return up, [peer for peer in others if peer not in live]
 
@@ -272,7 +278,8 @@ class Histories(Service):
         """Write the database at exactly this position (H3) to ``path``, atomically. The
         result is an outer file in WAL mode, as rqlited had it. For ``term``, see :class:`Origin`.
         The first position of a generation has the contents of its origin."""
-        origin, own = Origin(history, position, term), self.history(history)
+        origin = Origin(history, position, term)
+        own = self.history(history)
         poll = threads.check_cancelled
         damaged: list[Damaged] = []
         with suppress(Gap, FileNotFoundError):
@@ -430,7 +437,8 @@ class Histories(Service):
     async def _at_time(self, history: str, time: int) -> Position:
         if time > clock.now_ns() + _CLOCKS_NS:
             raise NotYet("that time is in the future")
-        settled, bucket = history not in self._state.records, False
+        settled = history not in self._state.records
+        bucket = False
         present = None
         while True:
             async with self._everything(history, bucket=bucket, through=present) as transfer:
@@ -543,7 +551,8 @@ class Histories(Service):
     async def stage(self, file: Path) -> Origin:
         """Make a history on this node from a checked SQLite file without a write-ahead log. It is
         deleted after a day."""
-        history, position = self.history(f"{STAGED}{randomness.name(16)}"), Position(1, 1)
+        history = self.history(f"{STAGED}{randomness.name(16)}")
+        position = Position(1, 1)
         try:
             await self.archiver.long_thread(history.store, file, position, clock.now_ns())
             await self.archiver.thread(history.sync)
@@ -573,7 +582,8 @@ class Histories(Service):
     async def fill(self, incarnation: str) -> None:
         """Copy what the other members have within the window, and this member lacks. In a cluster
         that evicts nothing, an evicted generation is a restored one, which the bucket has."""
-        history, archiver = self.history(incarnation), self.archiver
+        history = self.history(incarnation)
+        archiver = self.archiver
         record = self._state.records.get(incarnation)
         restored = bool(record and record.generation.evicted and not self._state.config.evict_after)
 
@@ -588,22 +598,24 @@ class Histories(Service):
         if unwanted():
             self._givers.pop(incarnation, None)
             return
-        transfer, givers = Transfer(archiver, history), self._givers.get(incarnation, ())
+        transfer = Transfer(archiver, history)
+        givers = self._givers.get(incarnation, ())
         await transfer.list_local()
         await self._list_all(transfer, incarnation, givers, bucket=restored)
-        cutoff, bookmarks = (
-            self.retention.cutoff(incarnation),
-            self.retention.bookmarks(incarnation),
-        )
+        cutoff = self.retention.cutoff(incarnation)
+        bookmarks = self.retention.bookmarks(incarnation)
 
         def lacking() -> tuple[list[Segment], list[Position]]:
-            whole, own = transfer.timeline(incarnation), history.timeline()
+            whole = transfer.timeline(incarnation)
+            own = history.timeline()
             kept = Timeline(
                 incarnation, {*whole.published()} - {*whole.needless(cutoff, bookmarks)}
             )
-            segments, starts = list[Segment](), [*bookmarks]
+            segments = list[Segment]()
+            starts = [*bookmarks]
             for number in kept.generations():
-                link, reached = kept.link(number), None
+                link = kept.link(number)
+                reached = None
                 segments += [link] if link is not None and own.link(number) is None else []
                 for segment, after, through in kept.steps(number):
                     segments += [] if own.covers(number, after, through) else [segment]

@@ -148,7 +148,8 @@ class Timeline:
     def oldest(self) -> Position | None:
         """The oldest position that can be materialized. The empty database always can, so it counts
         only with the writes after it."""
-        edges, link = self._edges(), self.link(1)
+        edges = self._edges()
+        link = self.link(1)
         if link is not None and not link.origin.history and len(edges) > 1:
             edges = edges if self.covers(1, link.through, link.through + 1) else edges[1:]
         return next(filter(self._has, edges), None)
@@ -178,7 +179,8 @@ class Timeline:
     def steps(self, generation: int) -> list[Step]:
         """All writes of a generation that are here, once each and in ascending order. A gap shows
         as a step that does not begin where the one before it ends."""
-        ranges, end = self.ranges(generation), self.end(generation)
+        ranges = self.ranges(generation)
+        end = self.end(generation)
         found: list[Step] = []
         index = self.archived(generation) if end is None else end
         while index:
@@ -229,7 +231,8 @@ class Timeline:
         links: list[Segment] = []
         chain: tuple[Segment, ...] = ()
         while origin.history:
-            key, index = (origin.history, origin.position.generation), origin.position.index
+            key = (origin.history, origin.position.generation)
+            index = origin.position.index
             link = self._links.get(key)
             starts = [
                 checkpoint
@@ -237,7 +240,8 @@ class Timeline:
                 if checkpoint.through <= index
             ]
             floor = starts[-1].through if starts else link.through if link else 0
-            low, found = index, list[Step]()
+            low = index
+            found = list[Step]()
             if floor < index and (tails := self._tails.get(origin)):
                 low = max(floor, (tail := min(tails, key=lambda segment: segment.after)).after)
                 found.append(Step(tail, low, index))
@@ -275,7 +279,8 @@ class Timeline:
     def _explain(self, origin: Origin, missing: Origin) -> Gap:
         position = origin.position
         whole = self if origin.history == self.history else Timeline(origin.history, self.segments)
-        edges, (generation, index) = whole._edges(), position
+        edges = whole._edges()
+        (generation, index) = position
         if not edges:
             return Gap(f"there is no history with the position {position}")
         if (end := whole.end(generation)) is not None and index > end:
@@ -403,7 +408,8 @@ def _reach(ranges: list[Segment], index: int, floor: int) -> tuple[int, list[Ste
     """How far down from ``index`` these ranges reach without a gap, at most to ``floor``; and the
     steps, the newest first. ``ranges`` are in ascending order of their ends."""
     steps: list[Step] = []
-    best, at = None, len(ranges)
+    best = None
+    at = len(ranges)
     while index > floor:
         while at and ranges[at - 1].through >= index:
             at -= 1

@@ -59,7 +59,8 @@ class Transfer:
     history ``into``."""
 
     def __init__(self, archiver: Archiver, into: History) -> None:
-        self._archiver, self.into = archiver, into
+        self._archiver = archiver
+        self.into = into
         self._here: set[Segment] = set()
         self._local: dict[Segment, History] = {}
         self._remote = defaultdict[Segment, list[_Place]](list)

@@ -97,7 +97,9 @@ class Unarchived:
         """Return the bytes of a listed segment. Raises OSError, and :class:`Gap` if a snapshot has
         overtaken it. A new listing then has its writes."""
         archiver = self._archiver
-        generation, after, through = segment.generation, segment.after, segment.through
+        generation = segment.generation
+        after = segment.after
+        through = segment.through
         replica = self._state.replicas.get(history)
         files = replica and archiver.files(replica.internal, history, generation)
         # Below its snapshot, a log may have entries that the leader has replaced (H1).

@@ -52,7 +52,9 @@ class Migrations(Service):
         self, state: NodeState, store: SetStore, scanner: Scanner[Task, Finding], timeout_s: float
     ) -> None:
         self._timeout_s = timeout_s
-        self._state, self._store, self._scanner = state, store, scanner
+        self._state = state
+        self._store = store
+        self._scanner = scanner
 
     @handles(operations.CHECK)
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
@@ -68,7 +70,8 @@ class Migrations(Service):
         way."""
         folder = await self._parsed(given)
         pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
-        new, rehearsal = pushed(stored := self._stored(given)), None
+        new = pushed(stored := self._stored(given))
+        rehearsal = None
         old = next(
             (migration_set.plan for migration_set in stored if migration_set.match == given.match),
             Plan(),
@@ -119,7 +122,8 @@ class Migrations(Service):
         """Return :func:`changes.pushed` for this request, as a function of the stored sets."""
         await self._store.load()
         pushed = partial(changes.pushed, match=given.match, folder=folder, baseline=given.baseline)
-        plan, stored = pushed(self._stored(given)).plan, self._stored(given)
+        plan = pushed(self._stored(given)).plan
+        stored = self._stored(given)
         if not plan.through(given.baseline) or any(
             migration_set.match == given.match for migration_set in stored
         ):
@@ -190,7 +194,8 @@ class Migrations(Service):
 
         The set's baseline describes the databases that the set had when it was given. It says
         nothing about this file, which therefore has to pass without it too."""
-        database, file = DatabaseName(given.app, given.name), Path(given.file)
+        database = DatabaseName(given.app, given.name)
+        file = Path(given.file)
         await self._store.load()
         migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if migration_set is None or not migration_set.plan.migrations:
@@ -213,10 +218,8 @@ class Migrations(Service):
         """Set the baseline of one database. If the database exists already, the baseline is first
         checked against it."""
         await self._store.load()
-        label, migration_set = (
-            f"{given.app}/{given.name}",
-            sets.set_of(self._stored(given), given.name),
-        )
+        label = f"{given.app}/{given.name}"
+        migration_set = sets.set_of(self._stored(given), given.name)
         if migration_set is None:
             raise Rejected(f"{label} is in no migration set: push the folder first", "not-found")
         of_set = operations.OfSet(app=given.app, match=migration_set.match)
@@ -319,12 +322,14 @@ class Migrations(Service):
         return [await self._status(app, migration_set) for app, migration_set in found]
 
     async def _status(self, app: str, migration_set: MigrationSet) -> operations.MigrationStatus:
-        last, task = migration_set.plan.last, Task(migration_set.plan, runs=False)
+        last = migration_set.plan.last
+        task = Task(migration_set.plan, runs=False)
         found = (
             await self._scanner.run(databases(self._state, app, migration_set.match), task)
         ).databases
         numbers = Counter(database.number for database in found if database.number is not None)
-        current, failures = 0, list[DatabaseError]()
+        current = 0
+        failures = list[DatabaseError]()
         for database in found:
             if database.number == last and not database.error and (last or not database.unknown[0]):
                 current += 1

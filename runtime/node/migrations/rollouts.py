@@ -90,8 +90,12 @@ class Rollouts(Service):
         scanner: Scanner[Task, tasks.Finding],
         histories: Histories,
     ) -> None:
-        self._node, self._state, self._store, self._gateway = node, node.state, store, gateway
-        self._scanner, self._histories = scanner, histories
+        self._node = node
+        self._state = node.state
+        self._store = store
+        self._gateway = gateway
+        self._scanner = scanner
+        self._histories = histories
         self._running: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
@@ -268,7 +272,9 @@ class Rollouts(Service):
     async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """Migrate one database, and return its fault if that fails. A database that wakes for this
         hibernates again at once, unless a client comes."""
-        app, name, last = record.creation.app, record.creation.name, migration_set.plan.last
+        app = record.creation.app
+        name = record.creation.name
+        last = migration_set.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
         try:

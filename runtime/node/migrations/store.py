@@ -57,7 +57,9 @@ class SetStore(Service):
     which its workers have too."""
 
     def __init__(self, node: LocalNode, gateway: GatewayHost) -> None:
-        self._node, self._state, self._gateway = node, node.state, gateway
+        self._node = node
+        self._state = node.state
+        self._gateway = gateway
         self.of_app: dict[str, Sets] = {}
         self._revisions: dict[str, str] = {}
         self._source: str | None = None
@@ -125,10 +127,12 @@ class SetStore(Service):
                 raise Rejected(detail, "unavailable") from None
             if self._source is None:
                 self._gateway.publish(SetsLoaded())
-            self._source, self._error = source, ""
+            self._source = source
+            self._error = ""
 
     def _adopt(self, app: str, revision: str, text: str) -> None:
-        self.of_app[app], self._revisions[app] = sets.decode(text), revision
+        self.of_app[app] = sets.decode(text)
+        self._revisions[app] = revision
         if not revision:
             del self.of_app[app], self._revisions[app]
         self._confirmed = set()
@@ -185,7 +189,9 @@ class SetStore(Service):
         after :data:`ANNOUNCE_S`. Raises :class:`Rejected`."""
         if self._source != self._incarnation():
             await self.load()
-        of_app, digest, confirmed = dict(self.of_app), self._digest(), self._confirmed
+        of_app = dict(self.of_app)
+        digest = self._digest()
+        confirmed = self._confirmed
         with trio.move_on_after(ANNOUNCE_S):
             while self._source and (missing := self._node.live() - confirmed):
                 answers = await self._compare.send(missing, digest)

@@ -71,7 +71,8 @@ async def _search(
 ) -> tuple[Position | None, bool]:
     """Search the history for the first of these migrations. Returns the position of its newest
     entry, or None, and whether any write other than these migrations may follow that entry."""
-    written, cursor = False, None
+    written = False
+    cursor = None
     while True:
         grep = texts[0] if written else ""
         page = await histories.entries(incarnation, grep=grep, before=cursor)

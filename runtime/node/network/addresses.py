@@ -51,7 +51,8 @@ def parse(text: str) -> PeerAddress | None:
     match = _FORM.fullmatch(text) if len(text) <= bounds.ADDRESS_LENGTH else None
     if match is None or int(match[3]) > 65535:
         return None
-    family, host = match[1], match[2]
+    family = match[1]
+    host = match[2]
     if family in ("ip4", "ip6"):
         try:
             if ipaddress.ip_address(host).version != int(family[2]):

@@ -98,8 +98,11 @@ class IssuedTls:
     def __init__(
         self, ca: ClusterCa, hosts: Iterable[str], now: Callable[[], dt.datetime] = _now
     ) -> None:
-        self.ca, self._given, self._now = ca, frozenset(hosts), now
-        self._hosts, self._issued = self._given | own_hosts(), now()
+        self.ca = ca
+        self._given = frozenset(hosts)
+        self._now = now
+        self._hosts = self._given | own_hosts()
+        self._issued = now()
         self.pair = ca.issue(sorted(self._hosts), self._issued)
 
     @property
@@ -111,12 +114,14 @@ class IssuedTls:
         """Call ``changed`` with each new pair, until cancelled."""
         while True:
             await trio.sleep(POLL_S)
-            hosts, now = self._given | own_hosts(), self._now()
+            hosts = self._given | own_hosts()
+            now = self._now()
             # Renew also if the certificate was issued in the future, because the clock may have
             # been ahead at that time.
             if hosts <= self._hosts and self._issued <= now < self._issued + RENEW_AFTER:
                 continue
-            self._hosts, self._issued = hosts, now
+            self._hosts = hosts
+            self._issued = now
             self.pair = self.ca.issue(sorted(hosts), now)
             log.info("the gateway's certificate was renewed", ends=self.ends.isoformat())
             changed(self.pair)

@@ -169,7 +169,8 @@ class Gossip(libp2p_pubsub.Pubsub):
     def _receive(self, forwarder: ID, msg: rpc_pb2.Message) -> bool:
         """Validate another node's broadcast, and deliver it to the engine. Returns True if it was
         delivered, in which case it is forwarded too. The cheapest checks come first."""
-        inbox, now = self._inbox, trio.current_time()
+        inbox = self._inbox
+        now = trio.current_time()
         by = str(forwarder)
         if not self._forwarders.take(by, now):
             inbox.rate_limited(by)

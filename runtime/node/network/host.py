@@ -104,7 +104,8 @@ class Handshake(Noise):
         return await self._greet(await super().secure_outbound(conn, peer_id))
 
     async def _greet(self, secured: Any) -> Any:
-        me, peer = str(self.local_peer), str(secured.get_remote_peer())
+        me = str(self.local_peer)
+        peer = str(secured.get_remote_peer())
         await secured.write(self._keyring.greeting(me, peer))
         head = await secured.read(2)
         if not self._keyring.greeted(me, peer, head + await secured.read(head[1] * PROOF_BYTES)):

@@ -134,7 +134,8 @@ def load(data_dir: Path) -> Identity:
         raise IdentityUnusable(
             f"{data_dir / DIRECTORY / KEY} is not a libp2p ed25519 key; restore it from a copy"
         )
-    seed, public = key[4:36], key[36:]
+    seed = key[4:36]
+    public = key[36:]
     return Identity(peer_id(public), seed, _secret(data_dir / DIRECTORY / SECRET))
 
 

@@ -50,12 +50,14 @@ class Bans:
                 del self._offences[next(over, next(iter(self._offences)))]
             offence = self._offences[peer] = _Offence(0, now)
         if now - offence.since > bounds.BAN:
-            offence.refused, offence.since = 0, now
+            offence.refused = 0
+            offence.since = now
         offence.refused += 1
         if offence.refused <= bounds.FLOOD or now < offence.until:
             return False
         offence.term = min(bounds.BAN_MAX, 2 * offence.term)
-        offence.refused, offence.until = 0, now + offence.term
+        offence.refused = 0
+        offence.until = now + offence.term
         return True
 
 
@@ -86,7 +88,8 @@ class Inbox:
         now = self._known()
         # The engine makes a new tuple when it learns of a peer, so comparing identities is enough.
         if now is not self._seen:
-            self._seen, self._kept = now, frozenset(now) | self._book.bootstrap
+            self._seen = now
+            self._kept = frozenset(now) | self._book.bootstrap
         return self._kept or self._book.bootstrap
 
     def message(self, sender: str, message: Message) -> bool:

@@ -87,7 +87,8 @@ class Network:
         a second time, and on a busy node a minute later. Heartbeats always go both ways:
         nodes that this one does not know yet receive them, too.
         """
-        now, connected = trio.current_time(), self.connected()
+        now = trio.current_time()
+        connected = self.connected()
         for peer in connected:
             self._outbox(peer).put(message, now)
         reached = connected.union((self._identity.peer,)).issuperset(self._known())

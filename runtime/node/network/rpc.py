@@ -108,7 +108,8 @@ class Rpc:
 
     async def _respond(self, sender: str, request: bytes) -> bytes:
         size = request[0] if request else 0
-        kind, payload = request[1 : 1 + size].decode("ascii", "replace"), request[1 + size :]
+        kind = request[1 : 1 + size].decode("ascii", "replace")
+        payload = request[1 + size :]
         handler = self._handlers.get(kind)
         if handler is None:
             return _REJECTED + f"{kind!r:.80} is not served here".encode()

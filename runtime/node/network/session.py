@@ -186,7 +186,8 @@ class Session:
             await timeouts.sleep_until_poll(bounds.DIAL_INTERVAL)
 
     def _dial_missing(self) -> None:
-        connected, now = self._host.connected(), trio.current_time()
+        connected = self._host.connected()
+        now = trio.current_time()
         for peer in self._book.peers():
             if len(connected) + len(self._dialling) >= self._limit:
                 return

@@ -123,7 +123,9 @@ def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
         raise RqlitedMissing(
             f"{path} ({source}) does not answer -version as rqlited does; name an {REQUIRED} there"
         )
-    version, major, minor = found[1], int(found[2]), found[3]
+    version = found[1]
+    major = int(found[2])
+    minor = found[3]
     flags = flags_of(_output(path, "-h"))
     if major != MAJOR or (int(minor) < MIN_MINOR if minor else _SINCE_8_24_11 not in flags):
         which = version if major != MAJOR or minor else f"{version}, older than {MAJOR}.{MIN_MINOR}"

@@ -86,7 +86,8 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
 
 
 def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bool) -> None:
-    files, snapshot = directories.replica(spec.name, spec.incarnation), database.with_suffix("")
+    files = directories.replica(spec.name, spec.incarnation)
+    snapshot = database.with_suffix("")
     if empty:
         database.write_bytes(empty_file())
     servers = [

@@ -135,7 +135,8 @@ class FileGuard:
         """Like :meth:`check`, and also check that the WAL has rqlited's commits and no others. Also
         raises what :func:`outer.state_of` raises."""
         self.check()
-        files, held = self._files, self._held
+        files = self._files
+        held = self._held
         assert held is not None
         if self._modified_ns is not None and not wal.has_its_frames(files, held.index):
             raise Touched("another program has emptied its WAL")

@@ -100,7 +100,8 @@ class _Response:
         self.body += body
 
     def on_message_complete(self) -> None:
-        self.complete, self.keep_alive = True, self.parser.should_keep_alive()
+        self.complete = True
+        self.keep_alive = self.parser.should_keep_alive()
 
 
 class RqliteHttp:
@@ -160,7 +161,8 @@ class RqliteHttp:
     async def store(self, within: float) -> Store:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which
         takes a few milliseconds. A paused rqlited is asked only once until its next use."""
-        uses, was_paused = self.usage.uses, self.usage.paused
+        uses = self.usage.uses
+        was_paused = self.usage.paused
         if self.last_store is None or self._paused_uses != uses:
             self.last_store = await self._request_store(within)
             self._paused_uses = uses if was_paused else None
@@ -253,7 +255,9 @@ class RqliteHttp:
             f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
             f"Authorization: {authorization(self.password)}\r\n\r\n"
         )
-        response, begun, reusable = _Response(), False, False
+        response = _Response()
+        begun = False
+        reusable = False
         try:
             await stream.send_all(head.encode() + body)
             while not response.complete:

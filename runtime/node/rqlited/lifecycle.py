@@ -187,17 +187,21 @@ async def _write_directory(
         shortage = reserve.shortage()
         lent = reserve.is_needed_by(run.spec.incarnation) and 2 * reserve.free() >= reserve.wanted
         if shortage and not lent:
-            cause, detail = "disk", shortage
+            cause = "disk"
+            detail = shortage
         elif others := orphans.running(run.files):
-            cause, detail = "crashed", f"refused: process {others[0].pid} runs on this directory"
+            cause = "crashed"
+            detail = f"refused: process {others[0].pid} runs on this directory"
         else:
             with run.preparing, reserve.guard(tasks, 0.5) if shortage else nullcontext():
                 await bootstrap.write(config.directories, run.spec, materialize)
                 cause = "bootstrapped"
     except OriginMissing as error:
-        cause, detail = "origin_missing", str(error)
+        cause = "origin_missing"
+        detail = str(error)
     except OSError as error:
-        cause, detail = "disk", _describe(error)
+        cause = "disk"
+        detail = _describe(error)
         await threads.run(bootstrap.delete_unfinished, run.files)
     return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)
 
@@ -278,7 +282,8 @@ def _exit(run: Run, code: int | None) -> Exit:
 
 async def _prepare(run: Run, config: ProcessConfig) -> None:
     """Make the replica's directory fit for a start. Raises _NotStarted if it must not start."""
-    spec, files = run.spec, run.files
+    spec = run.spec
+    files = run.files
     try:
         if shortage := _disk_error(run, config.reserve):
             raise _NotStarted("disk", shortage)
@@ -377,7 +382,8 @@ def _sleep_index(run: Run, own_snapshot: tuple[int, int]) -> int:
 def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
     """Write the process's identity and password, and route its Raft connections until ``stack``
     ends. Raises _NotStarted if it must not start."""
-    spec, files = run.spec, run.files
+    spec = run.spec
+    files = run.files
     try:
         run.secret = config.secret()
         identify(files, spec, run.secret)
@@ -396,7 +402,9 @@ def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
 async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.ReceiveStream:
     """Create ``run.process``, which is killed when ``stack`` ends. Returns its stderr. Raises
     OSError."""
-    spec, files, binary = run.spec, run.files, config.binary
+    spec = run.spec
+    files = run.files
+    binary = config.binary
     left = JOIN_WITHIN - (trio.current_time() - run.began)
     stdin, lifeline = os.pipe()
     stack.callback(os.close, lifeline)
@@ -509,7 +517,8 @@ def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
 async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Ready], None]) -> None:
     """Report that the process is ready, and from then on whether it is in use."""
     assert run.process is not None
-    spec, files = run.spec, run.files
+    spec = run.spec
+    files = run.files
     shortest = _POLL
     waiting_since = trio.current_time()
     with trio.move_on_after(_POLL):
@@ -609,7 +618,8 @@ async def _monitor_progress(
         with suppress(OSError):
             written = measure()
             if written != before:
-                before, run.progressed = written, trio.current_time()
+                before = written
+                run.progressed = trio.current_time()
                 on_progress()
 
 

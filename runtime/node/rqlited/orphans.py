@@ -74,7 +74,8 @@ def recorded(files: ReplicaFiles) -> RunRecord | None:
         return None
     fields = cast("dict[str, Any]", value)
     try:
-        pid, started = int(fields["pid"]), str(fields["started"])
+        pid = int(fields["pid"])
+        started = str(fields["started"])
         return RunRecord(
             int(fields["run"]),
             str(fields["executable"]),

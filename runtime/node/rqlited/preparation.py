@@ -197,7 +197,8 @@ def arguments(
     """Return rqlited's command line. ``secrets`` has the paths of the TLS identity and the
     password. Benchmarks and salvage pass None, to run without either. ``join_within`` is in
     seconds. The directory comes last, since an orphan without a record is recognised by it."""
-    http, raft = f"{LOOPBACK}:{spec.http_port}", spec.raft_address
+    http = f"{LOOPBACK}:{spec.http_port}"
+    raft = spec.raft_address
     # Nobody connects to the advertised HTTP address. Responses name it, and so show which member
     # gave them. A loopback address would not do, because members on different machines could have
     # the same one.

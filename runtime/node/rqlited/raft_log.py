@@ -45,7 +45,9 @@ def is_blank(files: ReplicaFiles) -> bool:
 
 def entries_to_keep(files: ReplicaFiles) -> int:
     """How many of its last entries the next snapshot should keep. This may read the whole log."""
-    kept, total, batch = 0, 0, deque[int](maxlen=BATCH)
+    kept = 0
+    total = 0
+    batch = deque[int](maxlen=BATCH)
     try:
         for entry in islice(backwards(files.raft_log), KEPT):
             batch.append(len(entry.data))

@@ -46,7 +46,8 @@ class Relay:
     """
 
     def __init__(self, listener: socket.socket, backends: Range) -> None:
-        self._listener, self._backends = listener, backends
+        self._listener = listener
+        self._backends = backends
         self._routes: dict[str, Route] = {}
         self._usages: dict[str, Usage] = {}
         self._changed = trio.Event()
@@ -112,7 +113,8 @@ class Relay:
         """Pass on the relay's reports. That process faces the network, so they may be malformed."""
         with suppress(OSError):
             while report := await channel.recv(1024):
-                state, name = report[:1], report[1:].decode(errors="replace")
+                state = report[:1]
+                name = report[1:].decode(errors="replace")
                 if (usage := self._usages.get(name)) is not None:
                     usage.set(MEMBERS, in_use=state == relay_server.IN_USE)
 
@@ -121,7 +123,8 @@ class Relay:
         sent: dict[str, Route] = {}
         with suppress(OSError):  # An error means that the process has exited.
             while True:
-                self._changed, wanted = trio.Event(), dict(self._routes)
+                self._changed = trio.Event()
+                wanted = dict(self._routes)
                 for name in sent.keys() | wanted.keys():
                     if sent.get(name) != wanted.get(name):
                         await channel.send(json.dumps([name, wanted.get(name)]).encode())

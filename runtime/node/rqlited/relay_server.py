@@ -108,7 +108,8 @@ class _End:
     """One of the two sockets of a connection."""
 
     def __init__(self, tls: ssl.SSLSocket, connection: _Connection) -> None:
-        self.tls, self.connection = tls, connection
+        self.tls = tls
+        self.connection = connection
         self.events = 0
         """What epoll reports for it, apart from errors."""
         self.unsent = b""
@@ -134,7 +135,8 @@ class Server:
     name and null to remove its route."""
 
     def __init__(self, listener: socket.socket, channel: socket.socket) -> None:
-        self._listener, self._channel = listener, channel
+        self._listener = listener
+        self._channel = channel
         self._epoll = select.epoll()
         self._backends: dict[str, _Backend] = {}
         self._chosen: dict[ssl.SSLSocket, _Backend] = {}
@@ -160,7 +162,8 @@ class Server:
 
     def run(self) -> None:
         """Relay connections until the node closes the channel."""
-        listener, channel = self._listener.fileno(), self._channel.fileno()
+        listener = self._listener.fileno()
+        channel = self._channel.fileno()
         while True:
             ready = dict(self._epoll.poll(_LINGER / 2 if self._deadlines or self._in_use else -1))
             handshakes: list[_End] = []
@@ -257,7 +260,8 @@ class Server:
         ClientHello, and sends the alert that is returned for an unknown name."""
         if (backend := self._backends.get(name or "")) is None:
             return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
-        client.context, self._chosen[client] = backend.context, backend
+        client.context = backend.context
+        self._chosen[client] = backend
         return None
 
     def _add(

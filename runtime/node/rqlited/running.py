@@ -390,7 +390,8 @@ class Run:
             if in_doubt:
                 self._require_full_snapshot()
             self.snapshot_lock.release()
-        self.raft_bytes_at_snapshot, self.installs = self.files.raft_log_bytes, Installs()
+        self.raft_bytes_at_snapshot = self.files.raft_log_bytes
+        self.installs = Installs()
         if self.archiver is not None:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)

@@ -38,7 +38,8 @@ def derive(secret: bytes, incarnation: str, generation: int) -> bytes:
     The result must appear in no log, error or recording."""
     purpose = f"torpor raft identity {generation} {incarnation}".encode()
     seed = HKDF(hashes.SHA256(), 32, salt=None, info=purpose).derive(secret)
-    key, name = Ed25519PrivateKey.from_private_bytes(seed), server_name(incarnation)
+    key = Ed25519PrivateKey.from_private_bytes(seed)
+    name = server_name(incarnation)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     certificate = (
@@ -54,7 +55,8 @@ def derive(secret: bytes, incarnation: str, generation: int) -> bytes:
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         .sign(key, None)
     )
-    pem, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
+    pem = serialization.Encoding.PEM
+    form = serialization.PrivateFormat.PKCS8
     return key.private_bytes(pem, form, serialization.NoEncryption()) + certificate.public_bytes(
         pem
     )

@@ -69,7 +69,9 @@ class Usage:
             self._linger_s = LINGER_S if has_paid else BREAK_EVEN_S
         if self.paused and self.on_resume is not None:
             self.on_resume()
-        self.paused, self._stopped, self.wal_state = False, None, None
+        self.paused = False
+        self._stopped = None
+        self.wal_state = None
         self.uses += changes
         self.used_at = trio.current_time()
         self._changed.set()

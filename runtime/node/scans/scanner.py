@@ -219,8 +219,12 @@ class Scanner(Generic[T, F]):
         self._finding = program.finding
         self._order_type: type[_Order[T]] = cast("Any", _Order)[program.task]
         self._progress_type: type[_Progress[F]] = cast("Any", _Progress)[program.finding]
-        self._state, self._directories, self._histories = state, directories, histories
-        self._network, self._run_of, self._live = network, run_of, live
+        self._state = state
+        self._directories = directories
+        self._histories = histories
+        self._network = network
+        self._run_of = run_of
+        self._live = live
         self._tasks = tasks
         self._jobs: dict[tuple[Peer, str], _Job[F]] = {}
         self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
@@ -256,7 +260,8 @@ class Scanner(Generic[T, F]):
         for key in self._known.keys() - self._state.records.keys():
             del self._known[key]
         for key in asked.keys() & self._state.records.keys():
-            record, finding = asked[key], found[key]
+            record = asked[key]
+            finding = found[key]
             report.databases.append(replace(finding, database=record.creation.name))
             is_stable = record.phase == "hibernating" and finding.error != COMMITTING
             if is_stable and finding.readable and not task.runs:
@@ -347,7 +352,9 @@ class Scanner(Generic[T, F]):
 
     async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
         """Start a job, and give its results until it is done."""
-        encoded, job, at = encode(order), randomness.name(), 0
+        encoded = encode(order)
+        job = randomness.name()
+        at = 0
         received = bytearray()
         while True:
             poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
@@ -418,7 +425,8 @@ class Scanner(Generic[T, F]):
     async def _work(self, order: _Order[T], progress: _Progress[F]) -> None:
         """Take databases from the order, until it has none left."""
         while True:
-            sandbox, key = self._idle.pop(order.app, None), ""
+            sandbox = self._idle.pop(order.app, None)
+            key = ""
             used = sandbox is not None
             try:
                 if sandbox is None:
@@ -471,7 +479,8 @@ class Scanner(Generic[T, F]):
     ) -> None:
         """Add the finding for one database to ``progress``, or its leader. Raises
         :class:`SandboxEnded`."""
-        record, run = self._state.records.get(key), self._run_of(key)
+        record = self._state.records.get(key)
+        run = self._run_of(key)
         if record is None or record.creation.app != order.app or record.version < version:
             progress.findings[key] = self._finding(error="its member is not up to date: try again")
             return

@@ -75,7 +75,8 @@ class AuditLog(Service):
     """This node's audit log, which can also read those of the other nodes."""
 
     def __init__(self, node: LocalNode) -> None:
-        self._node, self._me = node, node.peer
+        self._node = node
+        self._me = node.peer
         self._path = node.data_dir / FILE
         self._changes: deque[tuple[str, AuditEntry]] = deque(maxlen=PENDING)
         """The changes that wait for the disk, each with its partition."""

@@ -112,7 +112,8 @@ class LocalNode:
 
     async def wake(self, record: Record) -> Answer:
         """Request a database as a gateway does for its client."""
-        app, name = record.creation.app, record.creation.name
+        app = record.creation.app
+        name = record.creation.name
         return await self.operate(lambda n: DatabaseRequest(0, n, app, name, creates=False))
 
     # Databases.

@@ -30,7 +30,8 @@ class _Upkeep(Service):
     """Saves the counts, and forgets those of dropped databases."""
 
     def __init__(self, node: LocalNode, usage: Usage) -> None:
-        self._path, self._usage = node.data_dir / FILE, usage
+        self._path = node.data_dir / FILE
+        self._usage = usage
 
     async def run(self) -> None:
         """Save the counts periodically until cancelled, and then once more."""

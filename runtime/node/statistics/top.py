@@ -38,7 +38,9 @@ class Top(Service):
     """Sums up the statistics of all live nodes."""
 
     def __init__(self, node: LocalNode, usage: Usage) -> None:
-        self._node, self._state, self._usage = node, node.state, usage
+        self._node = node
+        self._state = node.state
+        self._usage = usage
         self._query = PeerQuery(node.network, node.peer, "top", Rows, self._own_rows)
         self._over_share = PeerQuery(
             node.network, node.peer, "over share", list[operations.OverShare], self._own_over_share
@@ -54,7 +56,8 @@ class Top(Service):
         sums = _sums(responses.values())
         result: dict[str, Any] = {"databases": [], "statements": []}
         for key in highest(sums, given.sort, given.limit):
-            (app, name, statement_id), tally = key, sums[key]
+            (app, name, statement_id) = key
+            tally = sums[key]
             row = {"app": app, "name": name}
             row |= {figure: getattr(tally, figure) for figure in operations.FIGURES}
             if statement_id == NO_STATEMENT:
@@ -86,7 +89,9 @@ class Top(Service):
 
     def _own_rows(self, subject: str) -> Rows:
         question = msgspec.json.decode(subject, type=_Question)
-        given, keys, store = question.given, question.keys, self._usage.statements
+        given = question.given
+        keys = question.keys
+        store = self._usage.statements
         store.keep(self._state.records)
         tallies = dict(store.tallies(given.app, given.name))
         if keys is None:

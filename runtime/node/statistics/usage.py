@@ -135,7 +135,9 @@ class Usage:
 
     def decided(self, decision: Decision) -> None:
         """Count a decision of the engine."""
-        event, internal, now = decision.event, decision.database, self._engine.now
+        event = decision.event
+        internal = decision.database
+        now = self._engine.now
         if event == "new database serves":
             self._durations["create"].observe(_seconds(decision, "creation_ms"))
         elif event == "woken":
@@ -154,7 +156,8 @@ class Usage:
         if record is None or (record.version.epoch, record.phase) == (_FIRST_EPOCH, "active"):
             return
         self._durations["wake"].observe(_seconds(decision, "wakeup_ms"))
-        use, hour = self.databases.setdefault(record.incarnation, Use()), self.hour
+        use = self.databases.setdefault(record.incarnation, Use())
+        hour = self.hour
         use.wakes += 1
         use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
         use.hourly[hour] = use.hourly.get(hour, 0) + 1
@@ -194,7 +197,8 @@ class Usage:
 
     def forget(self) -> None:
         """Forget databases that were dropped, and steps that are no longer shown."""
-        state, oldest = self._engine.state, self.step - STEPS
+        state = self._engine.state
+        oldest = self.step - STEPS
         for incarnation in self.databases.keys() - state.records.keys():
             del self.databases[incarnation]
         self.statements.keep(state.records)

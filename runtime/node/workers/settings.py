@@ -26,7 +26,8 @@ DRAIN: Final = 1.5
 def worker_config(settings: Settings) -> WorkerConfig:
     """The workers' share of the settings. Raises
     :class:`runtime.node.workers.bind.GatewayFailed`."""
-    gateway, limit = settings.gateway, settings.database.max_size
+    gateway = settings.gateway
+    limit = settings.database.max_size
     return WorkerConfig(
         keys={key.sha256: key.application for key in settings.security.api_keys},
         scopes={key.sha256: key.scope for key in settings.security.api_keys},

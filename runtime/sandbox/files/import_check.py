@@ -75,7 +75,8 @@ Kinds = defaultdict[str, list[Definition]]
 def check_whole(file: Path) -> None:
     """Check a file by its first bytes and its size. Raises :class:`ApiError` and OSError."""
     with file.open("rb") as start:
-        head, size = start.read(HEADER), file.stat().st_size
+        head = start.read(HEADER)
+        size = file.stat().st_size
     if not head.startswith(MAGIC) or size < 512:
         raise ApiError("invalid-file", "it is not an SQLite database")
     if head[18:20] == _MVCC_VERSIONS:

@@ -254,7 +254,8 @@ def _words(comment: str) -> list[str]:
 def _is_marker(comment: str, *, is_first: bool) -> bool:
     """Whether a comment begins with a word for a down section. A file may well begin with a
     sentence such as "Undo the last change" or "To undo this, drop the table"."""
-    prefix, skipped = _PREFIX.match(comment), _FILLERS if is_first else _FILLERS | _LEAD_INS
+    prefix = _PREFIX.match(comment)
+    skipped = _FILLERS if is_first else _FILLERS | _LEAD_INS
     for rest in (comment, comment[prefix.end() if prefix else 0 :]):
         first, *more = [word for word in _words(rest) if word not in skipped] or [""]
         if first in _DOWN or (first in _UNDO and not (is_first and more)):
@@ -357,7 +358,8 @@ def _prisma(texts: dict[str, str]) -> _Read:
     """Read migrations as ``prisma migrate deploy`` does, from folders in the order of their
     names."""
     for folder, text in texts.items():
-        path, key = f"{folder}/migration.sql", str(uuid.uuid5(uuid.NAMESPACE_OID, folder))
+        path = f"{folder}/migration.sql"
+        key = str(uuid.uuid5(uuid.NAMESPACE_OID, folder))
         keys = {"name": folder, "id": key, "hash": _hashes(text)["hash"]}
         yield path, replace(_migration(folder, path, text), tool="prisma", keys={"prisma": keys})
 
@@ -367,7 +369,8 @@ def _diesel(texts: dict[str, str]) -> _Read:
     before ``_``, without dashes."""
     versions = [(folder.partition("_")[0].replace("-", ""), folder) for folder in texts]
     for version, folder in _in_order(versions):
-        path, keys = f"{folder}/up.sql", {"diesel": {"version": version}}
+        path = f"{folder}/up.sql"
+        keys = {"diesel": {"version": version}}
         yield path, replace(_migration(folder, path, texts[folder]), tool="diesel", keys=keys)
 
 
@@ -380,7 +383,8 @@ def _alembic(texts: dict[str, str]) -> _Read:
     creates = _migration("", path, preamble).statements
     if parts[0].strip() or len(creates) != 1 or "(" not in creates[0]:
         raise FolderError(f"{path} has to be the whole output of `alembic upgrade head --sql`")
-    table, definition = [*lexer.tokens(creates[0])][2], creates[0][creates[0].index("(") :]
+    table = [*lexer.tokens(creates[0])][2]
+    definition = creates[0][creates[0].index("(") :]
     steps = [*zip(parts[::3], parts[1::3], parts[2::3], strict=True)]
     parents = {new: old.replace(",", " ").split() for old, new, _ in steps}
     later = {revision: {revision} for revision in parents}

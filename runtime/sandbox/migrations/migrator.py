@@ -60,14 +60,19 @@ class Migrator:
         reset: Callable[[], None],
         on_empty: Callable[[], AbstractContextManager[Migrator]],
     ) -> None:
-        self._db, self._record, self._changed, self._run = db, record, changed, run
-        self._reset, self._on_empty = reset, on_empty
+        self._db = db
+        self._record = record
+        self._changed = changed
+        self._run = run
+        self._reset = reset
+        self._on_empty = on_empty
         self.schemas: dict[tuple[str, ...], Schema] = {}
         """The results of :meth:`expected`. Migrators of one plan may share this."""
 
     def standing(self, plan: Plan, database: str) -> Standing:
         with _named(""):
-            record, expected = self._record.read(), partial(self.expected, plan)
+            record = self._record.read()
+            expected = partial(self.expected, plan)
             return standing_of(self._db, record, plan, database, expected)
 
     def schema(self, plan: Plan) -> Schema:
@@ -96,7 +101,8 @@ class Migrator:
         wanted = [migration for migration in plan.migrations if migration.number <= number]
         if standing.has or standing.replaced:
             self._adopt(plan, wanted, standing)
-        has, old = set(standing.has), plan.through(plan.baseline)
+        has = set(standing.has)
+        old = plan.through(plan.baseline)
         pending = [migration for migration in wanted if migration.name not in has]
         is_new = not self.schema(plan)
         for migration in pending:
@@ -290,7 +296,8 @@ class Migrator:
 
     def _failing_row(self, sql: str) -> str:
         """Run an INSERT or UPDATE again, with a trigger that notes each row before its checks."""
-        verb, words = lexer.verb(sql), [*lexer.tokens(sql)]
+        verb = lexer.verb(sql)
+        words = [*lexer.tokens(sql)]
         lowered = [*map(str.lower, words)]
         at = lowered.index("into" if verb == "insert" else "update") + 1
         if lowered[at] == "or":  # Skip the conflict clause of UPDATE OR REPLACE and the like.
@@ -319,7 +326,8 @@ class Migrator:
         words = [sql[slice(*span)].lower() for span in spans]
         at = words.index("(")
         table = lexer.unquoted(sql[slice(*spans[at - 1])])
-        terms, depth = [list[tuple[int, int]]()], 1
+        terms = [list[tuple[int, int]]()]
+        depth = 1
         while depth := depth + (words[at := at + 1] == "(") - (words[at] == ")"):
             if (words[at], depth) == (",", 1):
                 terms.append([])

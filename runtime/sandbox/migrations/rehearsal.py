@@ -36,7 +36,8 @@ class Rehearsal:
     """One task, for any number of databases."""
 
     def __init__(self, task: Task, bounds: Limits) -> None:
-        self._task, self._limits = task, bounds
+        self._task = task
+        self._limits = bounds
         self._schemas: dict[tuple[str, ...], Schema] = {}
 
     def run(self, database: str, files: Sequence[int]) -> Finding:
@@ -90,7 +91,8 @@ class Rehearsal:
         """Run the plan on a new database, and compare the result with that of the folder's order. A
         merged migration runs after those that were pushed before it. If one of them rebuilds a
         table that another has changed, the result depends on their order."""
-        plan, folder_order = self._task.plan, self._task.folder_order
+        plan = self._task.plan
+        folder_order = self._task.folder_order
         found = migrator.expected(plan, plan.names)
         for kind, text in differences(migrator.expected(plan, folder_order or plan.names), found):
             if kind != "changed":  # such as by the order of columns

@@ -132,17 +132,21 @@ def _by_evidence(
     if not plan.migrations:
         return standing
 
-    first, own = plan.migrations[0].name, plan.baselines.get(database.partition("/")[2], "")
+    first = plan.migrations[0].name
+    own = plan.baselines.get(database.partition("/")[2], "")
     advice = (
         f"name the last migration that it has with `torpor migrate baseline {database} MIGRATION`"
     )
-    baseline, unknown = own or plan.baseline, standing.unknown
+    baseline = own or plan.baseline
+    unknown = standing.unknown
     if unknown and plan.squash and plan.squash.digest in digests:
         replaced = range(1, digests[plan.squash.digest] + 1)
         unknown = [entry for entry in unknown if entry.number not in replaced]
-        baseline, standing.replaced = plan.squash.through, True
+        baseline = plan.squash.through
+        standing.replaced = True
     elif unknown and own and first not in standing.has:
-        unknown, standing.replaced = [], True
+        unknown = []
+        standing.replaced = True
     if unknown:
         standing.error = (
             f"it has a migration {unknown[-1].name} that is not in the folder, or has other "
@@ -159,7 +163,8 @@ def _by_evidence(
         else:
             standing.error += f"after a squash, push with --baseline; otherwise {advice}"
     elif first not in standing.has and not standing.replaced and _may_predate_squash(db, plan):
-        baseline, standing.replaced = own, True
+        baseline = own
+        standing.replaced = True
     elif not standing.replaced:
         standing.error = _read_tools(db, plan, standing.has)
     if standing.error or (first in standing.has and not standing.replaced):

@@ -76,7 +76,8 @@ class AlterColumn:
         if lexer.words(sql, 2)[1] == "virtual":
             raise _error("virtual tables may not be altered")
         before = f"{name} before ALTER COLUMN"
-        table, old = f"main.{quoted(name)}", f"main.{quoted(before)}"
+        table = f"main.{quoted(name)}"
+        old = f"main.{quoted(before)}"
         described = query(f"PRAGMA main.table_xinfo({quoted(name)})", ())
         columns = [column[1] for column in described if not column[6]]
         if "as" in _inherited(self.definition):  # it becomes a generated column
@@ -96,7 +97,10 @@ class AlterColumn:
     def _edited(self, sql: str) -> str:
         """Return the CREATE TABLE statement ``sql`` with the column's definition replaced."""
         wanted = unquoted(self._name).encode().lower()  # SQLite folds only ASCII
-        depth, begin, end, starts = 0, None, 0, False
+        depth = 0
+        begin = None
+        end = 0
+        starts = False
         for at, until in lexer.spans(sql):
             token = sql[at:until]
             if begin is not None and depth == 1 and token in (",", ")"):
@@ -109,7 +113,8 @@ class AlterColumn:
             if is_name and unquoted(token).encode().lower() == wanted:
                 begin = at
             depth += (token == "(") - (token == ")")
-            starts, end = depth == 1 and token in ("(", ","), until
+            starts = depth == 1 and token in ("(", ",")
+            end = until
         raise _error(f"no such column: {self.column}")
 
     def check(self) -> None:
@@ -120,7 +125,10 @@ class AlterColumn:
 
 def _inherited(definition: str) -> dict[str, str]:
     """The text of a column's PRIMARY KEY, UNIQUE and AS clauses, by their first word."""
-    found, depth, clause, begin = dict[str, str](), 0, "", 0
+    found = dict[str, str]()
+    depth = 0
+    clause = ""
+    begin = 0
     for at, until in islice(lexer.spans(definition), 1, None):
         word = definition[at:until].lower()
         if not depth and word in ("constraint", *_INHERITED, *_REPLACED):
@@ -132,7 +140,8 @@ def _inherited(definition: str) -> dict[str, str]:
 
 
 def _outside_parentheses(sql: str) -> list[str]:
-    found, depth = list[str](), 0
+    found = list[str]()
+    depth = 0
     for token in lexer.tokens(sql):
         if depth == 0:
             found.append(token.lower())

@@ -243,7 +243,8 @@ class Connection:
                 )
         except apsw.Error as error:
             raise failed(error) from None
-        self._cookie, self._configured = cookie, True
+        self._cookie = cookie
+        self._configured = True
 
     @contextmanager
     def read_lock(self) -> Generator[None]:
@@ -298,7 +299,10 @@ class Connection:
     def change_set(self, send_stage: Callable[[layout.Edits], None]) -> ChangeSet | None:
         """Return what it has committed under the write lock, if anything, and give up the lock.
         ``send_stage`` gets the edits that do not fit into the change set itself."""
-        edits, size, stages, pages = layout.Edits(), 0, 0, 0
+        edits = layout.Edits()
+        size = 0
+        stages = 0
+        pages = 0
         touched = [*self.file.appended]
         for of_page in self.file.edits():
             touched.append(next(iter(of_page)) // layout.PAGE)
@@ -307,7 +311,8 @@ class Connection:
                 edits, size, stages = layout.Edits(), 0, stages + 1
             edits |= of_page
             size, pages = size + cost(of_page), pages + 1
-        base, changes = self.file.head, None
+        base = self.file.head
+        changes = None
         assert base is not None
         if edits or self._record.changed is not None:
             head = layout.new_head() if self.file.xFileSize() else layout.EMPTY_HEAD
@@ -341,7 +346,8 @@ class Connection:
         if self.file.has_changed_schema(self._cookie):
             # If the writes are lost, another schema will get the same cookie.
             self._cookie = None
-        self._record.changed, self.file.writable = None, False
+        self._record.changed = None
+        self.file.writable = False
         self.file.discard(head)
 
     def begin_dry_run(self) -> None:
@@ -431,7 +437,9 @@ class Connection:
             for name in pragmas.SETTINGS.intersection(wanted):
                 self._set(name, wanted[name])
             self._apply_foreign_keys()
-        self._state, self._counted, self._total = state, False, self._db.total_changes()
+        self._state = state
+        self._counted = False
+        self._total = self._db.total_changes()
         self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
 
     def state(self) -> State | None:
@@ -501,7 +509,8 @@ class Connection:
         its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
         may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock` and
         MemoryError."""
-        db, verb = self._db, statement.verb
+        db = self._db
+        verb = statement.verb
         if self._row_limit and verb in lexer.DDL:
             row_limit.check_definition(self._row_limit, statement.sql)
         if verb == lexer.REVERT:
@@ -523,9 +532,13 @@ class Connection:
             self._alter_column(alter)
             return (0, 0), None, b""
         sql = self._rewritten(statement)
-        last_id, total, writes = db.last_insert_rowid(), db.total_changes(), self.file.writes
+        last_id = db.last_insert_rowid()
+        total = db.total_changes()
+        writes = self.file.writes
         self.file.wants_lock = False
-        cursor, rows, error = None, b"", None
+        cursor = None
+        rows = b""
+        error = None
         # With foreign keys on, DROP TABLE would run the ON DELETE actions of all its rows, and the
         # usual rebuild of a table would delete its children (specs/design/writes.md).
         self._suspends_keys = (
@@ -619,7 +632,8 @@ class Connection:
     def _describe(self, sql: str) -> bytes:
         """Prepare a statement without running it, and return the members of Hrana's
         ``DescribeResult``. Raises :class:`Failed`."""
-        names, verb = parameters.names(sql), lexer.verb(sql)
+        names = parameters.names(sql)
+        verb = lexer.verb(sql)
         if verb in lexer.PRAGMAS:
             name, value = lexer.pragma(sql)
             # SQLite sets a pragma already when it prepares it.
@@ -635,7 +649,9 @@ class Connection:
 
         cursor = self._db.cursor()
         cursor.exec_trace = prepared
-        self._client, self._preparing, self._interrupted = True, True, False
+        self._client = True
+        self._preparing = True
+        self._interrupted = False
         try:
             cursor.execute(sql, [None] * len(names) if sql else (), can_cache=False)
         except apsw.ExecTraceAbort:
@@ -672,7 +688,8 @@ class Connection:
                 self.run(Statement(sql, lexer.verb(sql)), Form(), 0, 0)
 
         db = self._db
-        last_id, legacy = db.last_insert_rowid(), db.config(_LEGACY_ALTER, -1)
+        last_id = db.last_insert_rowid()
+        legacy = db.config(_LEGACY_ALTER, -1)
         run("SAVEPOINT alter_column")
         try:
             run(*alter.rename())
@@ -744,8 +761,11 @@ class Connection:
         cursor = self._db.cursor()
         cursor.exec_trace = self._on_prepared
         self._dropping = None
-        self._description, self._compiled = (), 0 if statement.verb else 1
-        self._client, self._preparing, self._interrupted = True, True, False
+        self._description = ()
+        self._compiled = 0 if statement.verb else 1
+        self._client = True
+        self._preparing = True
+        self._interrupted = False
         try:
             # No statement of ours begins with a comment, so a client never gets one from the cache.
             cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
@@ -773,7 +793,8 @@ class Connection:
         return self._stepping(cursor, lambda: cursor.repeats(earlier))
 
     def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
-        self._client, self._interrupted = True, False
+        self._client = True
+        self._interrupted = False
         try:
             result = step()
             self._check_interruption()
@@ -811,7 +832,8 @@ class Connection:
             raise Aborted("sql-refused", "the text could not be split into statements")
         if self.read_only and not (cursor.is_readonly or cursor.is_explain):
             raise NeedsLock
-        self._description, self._preparing = cursor.get_description(), False
+        self._description = cursor.get_description()
+        self._preparing = False
         if self._dropping is not None and not cursor.is_explain:
             self._will_drop(self._dropping)
         return True
@@ -826,7 +848,8 @@ class Connection:
     def _rewritten(self, statement: Statement) -> str:
         """Return the text to give to SQLite, which is empty if there is nothing to run. Raises
         :class:`Failed`."""
-        sql, verb = statement.sql, statement.verb
+        sql = statement.sql
+        verb = statement.verb
         if verb in _CACHED:
             return sql
         if verb in lexer.PRAGMAS:

@@ -129,7 +129,9 @@ class Effects:
         self._verbs: set[str] = set()
         self._noted = self._held = 0
         self._redefined = self._adds_column = self._large = False
-        self._max_events, self._max_held, self._max_bytes = _EVENTS, _HELD_BYTES, EFFECT_BYTES
+        self._max_events = _EVENTS
+        self._max_held = _HELD_BYTES
+        self._max_bytes = EFFECT_BYTES
         self.reverts = ""
         """See :attr:`Effect.reverts`."""
 
@@ -183,7 +185,8 @@ class Effects:
 
     def note(self, change: Any) -> None:
         """Take one call of the preupdate hook, for the main schema."""
-        table, opcode = change.table_name, change.opcode
+        table = change.table_name
+        opcode = change.opcode
         counts = self._counts[table]
         counts[_PLACE[opcode]] += 1
         if opcode == apsw.SQLITE_UPDATE and change.rowid != change.rowid_new:
@@ -195,9 +198,11 @@ class Effects:
         else:
             try:
                 try:
-                    old, new = change.old, None if change.rowid_new else change.new
+                    old = change.old
+                    new = None if change.rowid_new else change.new
                 except apsw.RangeError:
-                    old, new = self._select_old(change), None
+                    old = self._select_old(change)
+                    new = None
             except _FAULTS:
                 self._lost.add(table)
                 return
@@ -229,7 +234,8 @@ class Effects:
                 has only the tables whose rows could not be counted.
         """
         if age != self._age:
-            self._known, self._age = {}, age
+            self._known = {}
+            self._age = age
         self._large = written_bytes > _FEW_BYTES
         try:
             if self._high_counters is not None:
@@ -249,7 +255,8 @@ class Effects:
         effect = Effect(schema=schema_changed or "pragma header" in self._verbs)
         if not (names or effect.schema):
             return effect
-        effect.version, effect.reverts = 1, self.reverts
+        effect.version = 1
+        effect.reverts = self.reverts
         effect.same_tables = effect.schema
         if schema_changed:
             self._compare_definitions(effect)
@@ -258,7 +265,8 @@ class Effects:
             raise Unrecordable
         if self._redefined or "vacuum" in self._verbs:
             self._lost.update(names)
-        changes, left = list[Row](), self._max_bytes
+        changes = list[Row]()
+        left = self._max_bytes
         for name in names:
             of_table = self._add_table(effect, name)
             if not of_table:
@@ -296,7 +304,8 @@ class Effects:
 
     def _compare_definitions(self, effect: Effect) -> None:
         """Add to an effect how the schema has changed. Raises :class:`Unrecordable`."""
-        before, after = self._definitions, tables.definitions(self._db)
+        before = self._definitions
+        after = tables.definitions(self._db)
         if before is None:
             raise Unrecordable
         vacuumed = "vacuum" in self._verbs
@@ -345,11 +354,15 @@ class Effects:
             if self._held > self._max_held:
                 raise Unrecordable
         after = {place: table.read(self._db, by, values) for place, values in places.items()}
-        old_places, new_places = _places_by_key(table, touched.before), _places_by_key(table, after)
-        changes, moved = list[Row](), 0
+        old_places = _places_by_key(table, touched.before)
+        new_places = _places_by_key(table, after)
+        changes = list[Row]()
+        moved = 0
         for key in old_places | new_places:
-            old_place, new_place = old_places.get(key, ()), new_places.get(key, ())
-            old, new = touched.before.get(old_place), after.get(new_place)
+            old_place = old_places.get(key, ())
+            new_place = new_places.get(key, ())
+            old = touched.before.get(old_place)
+            new = after.get(new_place)
             change = _change(table, old, new)
             if old_place == new_place and not change["row"]:
                 continue

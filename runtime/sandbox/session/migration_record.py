@@ -46,11 +46,13 @@ class MigrationRecord:
             plan: The database's plan.
             added: By a migration's name, who has applied it: ``torpor``, ``tool`` or ``baseline``.
         """
-        entries, now = self.read(), time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(clock.wall()))
+        entries = self.read()
+        now = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(clock.wall()))
         record: list[AppliedMigration] = []
         complete = True
         for migration in plan.migrations:
-            name, entry = migration.name, entries.get(migration.name)
+            name = migration.name
+            entry = entries.get(migration.name)
             if entry is not None and is_of(entry, migration):
                 how = entry.at, entry.applied_by
             elif name in added:

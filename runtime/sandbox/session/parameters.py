@@ -37,10 +37,12 @@ def names(sql: str) -> list[str | None]:
 def bound(statement: Statement) -> Statement:
     """Return a Hrana statement with all its arguments by position. A name may lack its prefix, and
     EXPLAIN needs no arguments. Raises :class:`Failed`."""
-    named, explains = statement.named or {}, statement.verb == "explain"
+    named = statement.named or {}
+    explains = statement.verb == "explain"
     if not (named or explains):
         return statement  # SQLite compares the number of arguments with that of the parameters
-    args, unused = [*(statement.args or ())], set(named)
+    args = [*(statement.args or ())]
+    unused = set(named)
     for n, name in enumerate(names(statement.sql)):
         given = name and (name if name in named else name[1:])
         if given in named:

@@ -39,7 +39,8 @@ class Cursor:
     ``compared`` can be used with :meth:`repeats`."""
 
     def __init__(self, cursor: Any, description: Description, form: Form, compared: bool) -> None:
-        self._cursor, self._form = cursor, form
+        self._cursor = cursor
+        self._form = form
         self._rows: Iterator[Any] = cursor
         self.description = description
         self._columns, self._described = _columns_of(description)
@@ -54,7 +55,8 @@ class Cursor:
         exceed a limit. With ``page``, the result ends at ``max_rows`` or :data:`PAGE_BYTES`, and
         its member ``more`` says that the cursor is still open."""
         parts: list[bytes] = []
-        first, size = self.count, 0
+        first = self.count
+        size = 0
         for part in self._chunks(max_rows if page else max_rows + 1):
             parts.append(part)
             size += len(part)
@@ -90,7 +92,8 @@ class Cursor:
     def _chunks(self, rows: int) -> Iterator[bytes]:
         """Yield at most this many more rows, as elements of a JSON array. The number of rows in a
         chunk adapts, so that chunks stay small in bytes."""
-        wanted, end = 2, self.count + rows
+        wanted = 2
+        end = self.count + rows
         while not self.done and (wanted := min(wanted, end - self.count)):
             try:
                 chunk = list[Any](islice(self._rows, wanted))

@@ -133,7 +133,9 @@ class Runner:
         send_stage: Callable[[Edits], None],
         request_cache: RequestCache | None = None,
     ) -> None:
-        self._connection, self._limits, self._send_stage = connection, limits, send_stage
+        self._connection = connection
+        self._limits = limits
+        self._send_stage = send_stage
         self._request_cache = request_cache
         self._cursor: Cursor | None = None
         self._history: list[_Seen] = []
@@ -229,7 +231,9 @@ class Runner:
         self._close_cursor()
         self._connection.rollback()
         self._connection.unlock()
-        self._history, self._history_bytes, self._suspended = [], 0, False
+        self._history = []
+        self._history_bytes = 0
+        self._suspended = False
 
     def _close_cursor(self) -> None:
         cursor, self._cursor = self._cursor, None
@@ -274,7 +278,9 @@ class Runner:
     def _requests(
         self, job: SandboxJob, began: float, outcomes: list[Outcome], effects: list[Effect]
     ) -> None:
-        connection, result_bytes, effect_bytes = self._connection, 0, 0
+        connection = self._connection
+        result_bytes = 0
+        effect_bytes = 0
         for n, request in enumerate(job.requests):
             now = time.monotonic()
             if n:
@@ -361,7 +367,8 @@ class Runner:
         """Prepare for a request, and return whether it should run. If not, ``outcome`` has the
         stored result of its idempotency key, or an error."""
         connection = self._connection
-        connection.implicit, connection.read_only = request.implicit, request.read_only
+        connection.implicit = request.implicit
+        connection.read_only = request.read_only
         connection.limit_rows(request.row_limit)
         self._bytes_left = self._limits.result_bytes
         if request.key and connection.file.writable:
@@ -382,7 +389,8 @@ class Runner:
     def _statement(
         self, statement: Statement, request: Request, fetch: int, *, page: bool = False
     ) -> Result:
-        connection, form = self._connection, request.form
+        connection = self._connection
+        form = request.form
         max_rows = self._max_rows(form, fetch)
         statement = parameters.bound(statement) if form.hrana else statement
         try:
@@ -425,7 +433,8 @@ class Runner:
 
     def _step(self, job: SandboxJob, outcome: Outcome) -> Reply:
         """Run statements until one fails, needs the write lock, or commits with it."""
-        connection, (request,) = self._connection, job.requests
+        connection = self._connection
+        (request,) = job.requests
         if request.statements:
             self._close_cursor()
         self._position(job)
@@ -486,13 +495,15 @@ class Runner:
         reply = Reply(status, [outcome], None, connection.in_transaction)
         reply.temporary = connection.has_temporary
         if not connection.in_transaction:
-            self._history, self._history_bytes = [], 0
+            self._history = []
+            self._history_bytes = 0
             if connection.file.writable:
                 self._close_cursor()
                 reply.effects = [connection.effect()]
                 reply.changes = connection.change_set(self._send_stage)
                 self._abort()
-        reply.pinned, reply.cursor = connection.file.pinned, self._cursor is not None
+        reply.pinned = connection.file.pinned
+        reply.cursor = self._cursor is not None
         return reply
 
     # Repeating the statements of a transaction.
@@ -500,7 +511,8 @@ class Runner:
     def _note(self, seen: _Seen) -> None:
         connection = self._connection
         if not connection.in_transaction:
-            self._history, self._history_bytes = [], 0
+            self._history = []
+            self._history_bytes = 0
         elif not connection.file.writable and self._history_bytes <= _HISTORY_BYTES:
             self._history.append(seen)
             self._history_bytes += len(encode(seen.statement))
@@ -517,7 +529,8 @@ class Runner:
             raise Aborted("conflict", _CHANGED, "SQLITE_BUSY_SNAPSHOT")
 
     def _holds(self, seen: _Seen) -> bool:
-        connection, limits = self._connection, self._limits
+        connection = self._connection
+        limits = self._limits
         cursor = None
         try:
             statement = parameters.bound(seen.statement) if seen.form.hrana else seen.statement

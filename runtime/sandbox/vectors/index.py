@@ -167,7 +167,8 @@ def _shape(declared: str) -> tuple[Format, int]:
 
 def _check(value: Any, declared: str, doing: str) -> None:
     """Raise :class:`apsw.SQLError` unless a value is a vector that fits a column's type."""
-    vector, (kind, dimensions) = Vector.of(value), _shape(declared)
+    vector = Vector.of(value)
+    (kind, dimensions) = _shape(declared)
     if vector.dimensions != dimensions:
         detail = f"dimensions are different: {vector.dimensions} != {dimensions}"
     elif vector.format is not kind:
@@ -226,7 +227,8 @@ class _Search:
 
     def BestIndexObject(self, plan: Any) -> bool:
         """Accept only a plan that provides all three arguments."""
-        given, usable = set[int](), dict[int, int]()
+        given = set[int]()
+        usable = dict[int, int]()
         for at in range(plan.nConstraint):
             column = plan.get_aConstraint_iColumn(at)
             is_equality = plan.get_aConstraint_op(at) == apsw.SQLITE_INDEX_CONSTRAINT_EQ
@@ -241,7 +243,8 @@ class _Search:
             plan.set_aConstraintUsage_omit(at, True)
         # With this cost it is the outer loop of a join, so the table is scanned once, and the rows
         # come in the order of their distance.
-        plan.estimatedCost, plan.estimatedRows = 1.0, 100
+        plan.estimatedCost = 1.0
+        plan.estimatedRows = 100
         return len(usable) == _ARGUMENTS
 
     def Open(self) -> _Search:
@@ -250,7 +253,8 @@ class _Search:
     def Filter(self, _number: int, _name: str | None, arguments: Sequence[Any]) -> None:
         if arguments != self._arguments:  # a join may repeat the same search for each of its rows
             self._keys = _nearest(self._db, *arguments)
-        self._arguments, self._at = arguments, 0
+        self._arguments = arguments
+        self._at = 0
 
     def Eof(self) -> bool:
         return self._at >= len(self._keys)

@@ -90,7 +90,8 @@ class Vector:
 
     @property
     def elements(self) -> Sequence[float]:
-        data, count = self.data, self.dimensions
+        data = self.data
+        count = self.dimensions
         match self.format:
             case Format.FLOAT32:
                 return array("f", data)
@@ -205,7 +206,8 @@ def _extract(value: Any) -> str:
 def distance(metric: Metric, first: Any, second: Any) -> float | None:
     """Return the distance between two SQL values. It is None if it is undefined, as the cosine
     distance of a vector of zeros is. Raises :class:`apsw.SQLError`."""
-    a, b = Vector.of(first), Vector.of(second)
+    a = Vector.of(first)
+    b = Vector.of(second)
     for what, of_a, of_b in (("type", a.format, b.format), ("length", a.dimensions, b.dimensions)):
         if of_a != of_b:
             detail = f"vectors must have the same {what}: {of_a:d} != {of_b:d}"
@@ -213,7 +215,8 @@ def distance(metric: Metric, first: Any, second: Any) -> float | None:
     if a.format is Format.FLOAT32 and a.dimensions:
         # This is the usual format. sqlite-vec computes it some twenty times as fast as Python.
         return extension.EMPTY.execute(f"SELECT vec_distance_{metric}(?, ?)", (a.data, b.data)).get
-    x, y = a.elements, b.elements
+    x = a.elements
+    y = b.elements
     if a.format is Format.FLOAT1BIT:
         if metric == "l2":
             raise apsw.SQLError(

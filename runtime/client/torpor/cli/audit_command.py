@@ -24,7 +24,9 @@ from torpor.cli.admin import Admin, new_table, pass_admin
 @pass_admin
 def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None:
     """Show the audit log of all nodes, newest first: changes, accesses and rejected keys."""
-    entries, missing, cursor = list[Any](), set[str](), ""
+    entries = list[Any]()
+    missing = set[str]()
+    cursor = ""
     while cursor is not None and len(entries) < limit:
         page = admin.request(
             "audit", app=app, key=key_id, limit=limit - len(entries), cursor=cursor

@@ -106,7 +106,8 @@ def _showing_progress(where: Target) -> Generator[None]:
     ended = threading.Event()
 
     def poll() -> None:
-        began, last = time.monotonic(), ""
+        began = time.monotonic()
+        last = ""
         client = where.client()
         while not ended.wait(_PROGRESS_S):
             with suppress(TorporError):
@@ -140,7 +141,8 @@ def changes(
     This wakes none of them. A database without a cursor begins with a line that says "reload"."""
     if not follow and cursors is None:
         raise click.UsageError("give --follow, or --cursors to get the changes since the last run")
-    where, known = pattern_target(pattern, admin), _load(cursors)
+    where = pattern_target(pattern, admin)
+    known = _load(cursors)
     save_at = 0.0
 
     def advance(page: Changes) -> None:

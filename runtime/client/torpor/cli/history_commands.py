@@ -90,7 +90,8 @@ def history(
 
 
 def _history_of_many(admin: Admin, where: Target, limit: int, wanted: dict[str, Any]) -> None:
-    found, failures = dict[str, History](), Failures()
+    found = dict[str, History]()
+    failures = Failures()
     with where.connected() as client:
         for name in _each("Searching", where.matching(client)):
             with failures.of(name):
@@ -117,7 +118,8 @@ def _each(label: str, names: list[str]) -> Iterator[str]:
 
 
 def _search(handle: Database, before: str, limit: int, wanted: dict[str, Any]) -> History:
-    entries, gaps = list[HistoryEntry](), dict[str, None]()
+    entries = list[HistoryEntry]()
+    gaps = dict[str, None]()
     cursor: str | None = before
     while cursor is not None and len(entries) < limit:
         page = handle.history(cursor=cursor, limit=limit - len(entries), timeout=LATE_S, **wanted)
@@ -159,7 +161,8 @@ def bookmark(
         admin.name_cluster()
     with target(database, admin).opened() as handle:
         if name is None:
-            found, table = handle.bookmarks(), new_table("bookmark", "position")
+            found = handle.bookmarks()
+            table = new_table("bookmark", "position")
             for row in found.items():
                 table.add_row(*row)
             admin.show(found, table if found else f"{database} has no bookmark")
@@ -246,7 +249,8 @@ def restore(
 
 def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
     """Restore the databases that were written after a point, or only show them."""
-    found, failures = list[dict[str, Any]](), Failures()
+    found = list[dict[str, Any]]()
+    failures = Failures()
     with where.connected() as client:
         names = where.matching(client)
         for name in _each("Restoring" if yes else "Searching", names):

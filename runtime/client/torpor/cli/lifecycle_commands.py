@@ -55,7 +55,8 @@ def databases(
     answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
     if sort is not None:
         answer.sort(key=lambda database: -(database[sort.replace("-", "_")] or 0))
-    shown, more = answer[:limit], list[str]()
+    shown = answer[:limit]
+    more = list[str]()
     if sort is None and len(shown) < len(answer):
         # After a split a name has several rows. They share a page, since the cursor is a name.
         last = shown[-1]

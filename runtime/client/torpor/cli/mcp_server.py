@@ -84,7 +84,9 @@ class _Tools:
         """Run one SELECT on every database whose name matches, with * for any characters, and
         return the rows of each. Aggregate in the SQL, because only `limit` rows are returned in
         all. `failed` names the databases that have no result. This needs an admin key."""
-        found, failed, count = dict[str, object](), dict[str, object](), 0
+        found = dict[str, object]()
+        failed = dict[str, object]()
+        count = 0
         for item in self.client.query_all(sql, args, match=match):
             if item.rows is None:
                 failed[item.database] = item.error

@@ -50,7 +50,8 @@ def joined(script: Iterable[str], in_transaction: Callable[[], bool]) -> Iterato
     """Yield the statements of a script, joining consecutive rows of a dump into one INSERT. One
     request for each row would take longer than a transaction may last. Outside a transaction
     nothing is joined, because each row must commit by itself."""
-    into, rows = "", ""
+    into = ""
+    rows = ""
     for statement in script:
         row = _ROW.fullmatch(statement) if in_transaction() else None
         if rows and (row is None or row[1] != into or len(rows) + len(row[2]) > _JOINED):

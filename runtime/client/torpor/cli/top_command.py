@@ -44,14 +44,16 @@ def top(admin: Admin, database: str, app: str | None, sort: str, limit: int) -> 
         raise click.UsageError("give either APP/NAME or --app")
     which = name_of(database) if database else {"app": app}
     answer = admin.request("top", sort=_SORTS[sort], limit=limit, **which)
-    databases, statements = new_table(*_FIGURES, "database"), new_table(*_FIGURES, "statement")
+    databases = new_table(*_FIGURES, "database")
+    statements = new_table(*_FIGURES, "statement")
     for row in answer["databases"]:
         databases.add_row(*_figures(row), f"{row['app']}/{row['name']}")
     for row in answer["statements"]:
         where = f"{row['app']}/{row['name']}, id {row['id']}"
         statements.add_row(*_figures(row), Text.assemble(row["statement"], "\n", (where, "dim")))
     for column in (*databases.columns[:-1], *statements.columns[:-1]):
-        column.justify, column.no_wrap = "right", True
+        column.justify = "right"
+        column.no_wrap = True
     gaps = [
         f"! the requests to {name} are missing: it did not respond" for name in answer["missing"]
     ]

@@ -161,7 +161,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     def torpor(self) -> Client:
         """The client of the application. The whole process shares its HTTP connections."""
         if self._torpor is None:
-            address, options = self.address, self.settings_dict["OPTIONS"]
+            address = self.address
+            options = self.settings_dict["OPTIONS"]
             timeout = address.timeout or options.get("timeout", 40.0)
             factory = options.get("client_factory", SharedClient)
             try:
@@ -193,7 +194,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
-        self._tenant, self.connected_to = scope.current_tenant(self.alias), self.current_database()
+        self._tenant = scope.current_tenant(self.alias)
+        self.connected_to = self.current_database()
         conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
         # A late job or a migration must not create a dropped tenant again, which would take the
         # name that `torpor undrop` needs. The template is created by its first migration.

@@ -17,7 +17,8 @@ class DatabaseClient(BaseDatabaseClient):
     executable_name = "torpor"
 
     def runshell(self, parameters: Sequence[str]) -> None:
-        address, database = self.connection.address, self.connection.current_database()
+        address = self.connection.address
+        database = self.connection.current_database()
         url = address.peers[0]
         # With -P, a module of the project cannot hide one that the command imports.
         command = [sys.executable, "-P", "-m", "torpor", "--url", url, "sql"]

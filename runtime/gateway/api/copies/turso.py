@@ -28,8 +28,14 @@ from runtime.gateway.edge.exchange import Exchange
 
 _REVISION: Final = re.compile(r"torpor-([0-9]{1,19})")
 _BODY_BYTES: Final = 64 << 10
-_SERVER_REVISION, _CLIENT_REVISION, _WAIT_MS, _PAGE_SELECTOR, _QUERY_SELECTOR = 2, 3, 4, 5, 7
-"""The fields of a request."""
+
+# These are the numbers of the protobuf fields of a request.
+_SERVER_REVISION: Final = 2
+_CLIENT_REVISION: Final = 3
+_WAIT_MS: Final = 4
+_PAGE_SELECTOR: Final = 5
+_QUERY_SELECTOR: Final = 7
+
 _POLL_S: Final = 1.0
 """The interval at which a long poll reads a database whose changes cannot be followed, for example
 because it does not exist yet."""

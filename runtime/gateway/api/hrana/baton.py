@@ -43,7 +43,8 @@ def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Text
         return Saved(), Texts({})
     try:
         given = base64.urlsafe_b64decode(baton)
-        signature, content = given[:_SIGNATURE], given[_SIGNATURE:]
+        signature = given[:_SIGNATURE]
+        content = given[_SIGNATURE:]
         if hmac.compare_digest(signature, _signature(credential, database, content)):
             saved, texts = _decode(content)
             return saved, Texts(texts)

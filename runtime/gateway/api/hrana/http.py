@@ -140,7 +140,9 @@ class Http:
     ) -> None:
         self._copies = copies
         self._transfers = {_UPLOAD: upload, _DUMP: dump}
-        self._runs, self._config, self._callers = runs, runs.config, callers
+        self._runs = runs
+        self._config = runs.config
+        self._callers = callers
 
     async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
         """Return the caller and the handler of a request whose path :func:`serves` accepts. Raises
@@ -181,10 +183,12 @@ class Http:
         return caller, self._answer
 
     async def _answer(self, exchange: Exchange) -> None:
-        config, operation = self._config, exchange.path.removeprefix(SOCKET)
+        config = self._config
+        operation = exchange.path.removeprefix(SOCKET)
         body = await exchange.read_all(config.body_bytes)
         call = call_of(exchange, body, config)
-        name, credential = checked(call, exchange.database), presented(exchange.headers)
+        name = checked(call, exchange.database)
+        credential = presented(exchange.headers)
         await self._runs.scheduler.yield_if_large(call.ticket.tenant, body)
 
         def opened(given: str | None) -> tuple[Stream, Texts]:
@@ -236,8 +240,10 @@ class Http:
         """Run a pipeline. Return the result of each request, and whether the stream was closed."""
         # Everything is checked first, so that a broken pipeline has no effect.
         results: list[bytes] = []
-        left, closed = self._config.body_bytes, False
-        scheduler, large = self._runs.scheduler, len(call.body) > SMALL
+        left = self._config.body_bytes
+        closed = False
+        scheduler = self._runs.scheduler
+        large = len(call.body) > SMALL
         last = 0  # the last request that runs statements
         for n, request in enumerate(pipeline.requests):
             if large:

@@ -138,7 +138,9 @@ class Error(Exception):
 
     def __init__(self, code: str, message: str, extended: str = "") -> None:
         super().__init__(message)
-        self.code, self.message, self.extended = code, message, extended
+        self.code = code
+        self.message = message
+        self.extended = extended
 
     def json(self) -> bytes:
         more = {"extended_code": self.extended} if self.extended else {}
@@ -244,7 +246,8 @@ def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bo
 
 def arguments(stmt: Stmt) -> tuple[list[Any], dict[str, Any] | None]:
     """The arguments of a statement by position and by name. Raises :class:`Error`."""
-    args, named = stmt.args or (), stmt.named_args or ()
+    args = stmt.args or ()
+    named = stmt.named_args or ()
     if max(len(args), len(named)) > PARAMETERS:
         raise _arguments(f"a statement may have {PARAMETERS} arguments")
     return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} if named else None

@@ -38,7 +38,9 @@ class Runs:
     """The runs of all streams of one worker."""
 
     def __init__(self, config: WorkerConfig, executor: Executor, scheduler: Scheduler) -> None:
-        self.config, self._executor, self.scheduler = config, executor, scheduler
+        self.config = config
+        self._executor = executor
+        self.scheduler = scheduler
         self._id = secrets.token_hex(8)
         self._serials = itertools.count(1)
         self._slots = itertools.count()
@@ -49,11 +51,13 @@ class Runs:
     async def execute(self, call: Call, request: Request, *, commits: bool) -> Outcome:
         """Execute a run. ``commits`` says whether the run may commit something. Raises
         :class:`ApiError`."""
-        step, slot = request.step, None
+        step = request.step
+        slot = None
         call = replace(call, writes=commits, once=step is None, doubt=Doubt())
         if step is None and commits:
             slot = heapq.heappop(self._free) if self._free else next(self._slots)
-            request.key, request.serial = f"gateway {self._id} {slot}", next(self._serials)
+            request.key = f"gateway {self._id} {slot}"
+            request.serial = next(self._serials)
             request.digest = str(request.serial)
         try:
             if step is not None and (not step.session or step.session.startswith(missing.PENDING)):

@@ -174,8 +174,11 @@ class Socket:
         self.subprotocol = f"hrana{version}"
         self.application = self.database = ""
         """The client's tenant, which is empty until the client is authenticated."""
-        self._shared, self._database, self._version = shared, database, version
-        self._bodies, self._limit = shared.admission.bodies, shared.runs.config.body_bytes
+        self._shared = shared
+        self._database = database
+        self._version = version
+        self._bodies = shared.admission.bodies
+        self._limit = shared.runs.config.body_bytes
         self._token = ""
         self._first: Caller | None = None
         """The caller of the first hello."""
@@ -247,7 +250,8 @@ class Socket:
             ticket.cancelled = CLIENT_LEFT
         for opened in self._streams.values():
             self._start(self._close_later(opened))
-        self._streams, self._cursors = {}, {}
+        self._streams = {}
+        self._cursors = {}
 
     async def _close_later(self, opened: _Open) -> None:
         async with opened.order:
@@ -303,7 +307,8 @@ class Socket:
     # Requests. What they refer to is looked up at once, since the client may reuse an id.
 
     def _request(self, given: _Request, message: bytes) -> None:
-        request, size = given.request, len(message)
+        request = given.request
+        size = len(message)
         opened: _Open | None = None
         work: _Work | Error | None = None
         if isinstance(request, messages.StoreSql | messages.CloseSql):
@@ -323,7 +328,8 @@ class Socket:
                 work = partial(self._fetch, opened, min(request.max_count, _FETCHED))
             else:
                 del self._cursors[request.cursor_id]
-                opened.cursor, work = None, partial(self._close_cursor, opened)
+                opened.cursor = None
+                work = partial(self._close_cursor, opened)
         elif request.stream_id is None or (opened := self._streams.get(request.stream_id)) is None:
             raise violation(f"the stream {request.stream_id} is not open")
         elif isinstance(request, _CloseStream):
@@ -340,7 +346,8 @@ class Socket:
             opened.followed(by_close=False)
             batch = messages.Batch(request.batch)
             size += self._texts.resolve(batch, self._limit)
-            opened.cursor, self._cursors[request.cursor_id] = request.cursor_id, opened
+            opened.cursor = request.cursor_id
+            self._cursors[request.cursor_id] = opened
             work = partial(
                 self._execute, opened, message, partial(self._open_cursor, opened, batch)
             )
@@ -381,7 +388,8 @@ class Socket:
                 members = b'"type":"response_error","error":%b' % error.json()
             except ApiError as problem:
                 error = messages.error_of(problem).json()
-                members, fatal = b'"type":"response_error","error":%b' % error, problem.detail
+                members = b'"type":"response_error","error":%b' % error
+                fatal = problem.detail
             await self._socket.send(b'{"request_id":%d,%b}' % (given.request_id, members))
             if fatal:
                 self._end(CloseReason.POLICY_VIOLATION, fatal)
@@ -389,7 +397,8 @@ class Socket:
     async def _execute(self, opened: _Open, message: bytes, work: _Work) -> bytes:
         """Do the work of a stream as a request to the gateway. Raises :class:`Error`, and
         :class:`ApiError` if the socket has to end."""
-        shared, answers = self._shared, list[bytes | Error | ApiError]()
+        shared = self._shared
+        answers = list[bytes | Error | ApiError]()
 
         async def identify(_request: ClientRequest) -> tuple[Caller, Any]:
             assert self._first is not None
@@ -439,7 +448,8 @@ class Socket:
             raise evolve(
                 problem, type="too-large", limit="result", may_have_committed=True
             ) from None
-        opened.entries, opened.held = entries, opened.stream.result_bytes
+        opened.entries = entries
+        opened.held = opened.stream.result_bytes
         return b'{"type":"open_cursor"}'
 
     async def _fetch(self, opened: _Open, count: int) -> bytes:
@@ -454,5 +464,6 @@ class Socket:
 
     async def _close_cursor(self, opened: _Open) -> bytes:
         self._bodies.release(self._tenant, opened.held)
-        opened.entries, opened.held = iter(()), 0
+        opened.entries = iter(())
+        opened.held = 0
         return b'{"type":"close_cursor"}'

@@ -167,8 +167,10 @@ class Stream:
 
     def __init__(self, runs: Runs, database: str, version: int, saved: Saved) -> None:
         self.saved = saved
-        self._runs, self._config = runs, runs.config
-        self._database, self._version = database, version
+        self._runs = runs
+        self._config = runs.config
+        self._database = database
+        self._version = version
         self.closing: bool | asyncio.Future[bool] = False
         """Whether the client closes the stream after the request that is being answered. On a
         socket, only its next message shows that."""
@@ -272,7 +274,8 @@ class Stream:
         read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
         # Clients begin every transaction for writing, so a key's scope is judged by its statements.
         if read_only or (verb == "begin immediate" and not self._call.caller.may("write")):
-            sql, verb = "BEGIN", "begin"
+            sql = "BEGIN"
+            verb = "begin"
         if describe:
             return Step(Statement(sql, lexer.DESCRIBE, None, 0))
         args, named = messages.arguments(stmt)
@@ -289,7 +292,8 @@ class Stream:
     async def _script(self, text: str) -> None:
         parts = await self._statements_of(text, max(0, self._statements_left))
         self._count(len(parts))
-        steps, nothing = list[Step](), messages.Stmt()
+        steps = list[Step]()
+        nothing = messages.Stmt()
         for sql, verb in parts:
             try:
                 step = self._checked(sql, verb, nothing)
@@ -329,7 +333,8 @@ class Stream:
 
     async def _without_database(self, step: Step) -> Result | Error | None:
         """Return the answer to a step if the stream knows it without the database, or else None."""
-        saved, statement = self.saved, step.statement
+        saved = self.saved
+        statement = step.statement
         if isinstance(statement, Error):
             return self._broken or statement
         if saved.lost:
@@ -357,12 +362,15 @@ class Stream:
     def _plan(self, steps: list[Step], answers: list[Answer], until: int) -> tuple[list[int], bool]:
         """Return the indexes of the next steps that would run if all of them succeeded, and whether
         they need a session. The condition of the first step is already known to hold."""
-        first, has_session = len(answers), self.saved.session is not None
-        is_open, read_only = self.saved.in_transaction, self.saved.read_only
+        first = len(answers)
+        has_session = self.saved.session is not None
+        is_open = self.saved.in_transaction
+        read_only = self.saved.read_only
         run: list[int] = []
         begin = 0  # where the open transaction begins in the run
         for n in range(first, until):
-            step, statement = steps[n], steps[n].statement
+            step = steps[n]
+            statement = steps[n].statement
             if not holds(step.condition, answers, not is_open):
                 answers.append(None)
                 continue
@@ -373,7 +381,9 @@ class Stream:
                 run, is_open = run or [n], is_open or not run
                 break
             if verb in lexer.BEGINS and not is_open:
-                is_open, read_only, begin = True, step.read_only, len(run)
+                is_open = True
+                read_only = step.read_only
+                begin = len(run)
             elif verb in lexer.ENDS:
                 is_open = read_only = False
             run.append(n)
@@ -412,12 +422,17 @@ class Stream:
             answers += [*[None] * (n - len(answers)), result]
             saved.has_written = saved.has_written or statement.verb in lexer.DML
             if statement.verb in lexer.BEGINS:
-                was_open, saved.read_only, began = True, steps[n].read_only, n
+                was_open = True
+                saved.read_only = steps[n].read_only
+                began = n
             elif statement.verb in lexer.ENDS:
-                was_open, saved.read_only, began = False, False, None
+                was_open = False
+                saved.read_only = False
+                began = None
         if isinstance(ran, Outcome):
             saved.state = ran.state or saved.state
-            saved.session, saved.in_transaction = ran.session, ran.in_transaction
+            saved.session = ran.session
+            saved.in_transaction = ran.in_transaction
         saved.read_only = saved.read_only and saved.in_transaction
         if error is None:
             return None
@@ -428,19 +443,22 @@ class Stream:
         if not in_session and began is not None:
             ended = isinstance(ran, Outcome) and ran.left_no_transaction
             if not ended and await self._rolls_back(steps, answers):
-                saved.in_transaction, saved.lost = True, error.message
+                saved.in_transaction = True
+                saved.lost = error.message
             else:
                 # The later steps depend on what this error does to the transaction, but that has
                 # ended with its request. None of it was committed, so run it again in a session.
                 del answers[began:]
         elif in_session and was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
-            saved.in_transaction, saved.lost = True, error.message
+            saved.in_transaction = True
+            saved.lost = error.message
             # SQLite itself rolls back after some errors. Only clients of version 3 can notice that.
             known = kind == "sql-error" and self._version >= 3
             if known or statements[at].verb in lexer.ENDS:
                 await self._end_transaction(ran)
             if statements[at].verb == "rollback" and error.code != messages.OUTCOME_UNKNOWN:
-                answers[failed], self._broken = _DONE, None
+                answers[failed] = _DONE
+                self._broken = None
         if error.code == messages.OUTCOME_UNKNOWN and len(run) > 1:
             raise error  # it concerns more than one step
         return failed
@@ -454,7 +472,8 @@ class Stream:
     async def _end_transaction(self, ran: Outcome | ApiError) -> None:
         if isinstance(ran, ApiError):
             await self.close()  # its session may still be there
-        self.saved.in_transaction, self.saved.lost = False, ""
+        self.saved.in_transaction = False
+        self.saved.lost = ""
 
     async def _rolls_back(self, steps: list[Step], answers: list[Answer]) -> bool:
         """Whether the client next ends the open transaction by ROLLBACK, or closes its stream."""
@@ -468,7 +487,8 @@ class Stream:
     async def _send(
         self, statements: list[Statement], in_session: bool, closes: bool
     ) -> Outcome | ApiError:
-        saved, call = self.saved, self._call
+        saved = self.saved
+        call = self._call
         request = Request(
             statements,
             _FORM,

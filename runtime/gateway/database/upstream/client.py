@@ -234,7 +234,8 @@ class Upstream:
         return connection
 
     async def _connect(self, pool: Pool) -> tuple[asyncio.Transport, Connection]:
-        host, raft = pool.host.strip("[]"), pool.raft
+        host = pool.host.strip("[]")
+        raft = pool.raft
         if raft is None:
             return await self._loop.create_connection(HttpConnection, host, pool.port)
         make = partial(RaftConnection, remote=bool(raft.leader))

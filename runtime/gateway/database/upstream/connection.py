@@ -117,7 +117,8 @@ class Connection(asyncio.Protocol):
     def detach(self, because: str) -> None:
         """Fail the caller with :class:`Broken`, but keep waiting for the response."""
         if self.answer is not None and not self.answer.done():
-            self.until, self.kept = math.inf, True
+            self.until = math.inf
+            self.kept = True
             self.answer.set_exception(Broken(because))
 
     def abort(self) -> None:
@@ -201,8 +202,10 @@ class HttpConnection(Connection):
     def on_message_complete(self) -> None:
         self._keep = self._keep and self._parser.should_keep_alive()
         response = Response(self._parser.get_status_code(), b"".join(self._parts), self._head)
-        self._parts, self._size = [], 0
-        self._head, self._headed = b"", False
+        self._parts = []
+        self._size = 0
+        self._head = b""
+        self._headed = False
         self._finish(response)
 
 

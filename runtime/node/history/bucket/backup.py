@@ -108,7 +108,8 @@ def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
     the journal's changes of the catalog, and its serials. Raises :class:`BucketError` and
     OSError."""
     shutil.rmtree(directory, ignore_errors=True)
-    changes, serials = Catalog(), list[Serial]()
+    changes = Catalog()
+    serials = list[Serial]()
     for _, entry in prefix.batches(prefix.journal()):
         changes.merge(entry.catalog)
         serials += entry.serials
@@ -166,7 +167,8 @@ def survey(
             # Follow the links instead of taking the highest position. After a recovery, the journal
             # may also have writes of the lost majority that are no part of the present.
             timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
-            name, head = f"{database.app}/{database.name}", timeline.head()
+            name = f"{database.app}/{database.name}"
+            head = timeline.head()
             own = [segment for segment in timeline.segments if segment.history == key]
             last = max(
                 [database.start, *(segment.position for segment in own if segment.kind != "idle")]

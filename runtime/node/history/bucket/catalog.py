@@ -55,7 +55,8 @@ class Database(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, record: Record) -> Database:
-        creation, generation = record.creation, record.generation
+        creation = record.creation
+        generation = record.generation
         return cls(
             creation.app,
             creation.name,
@@ -171,7 +172,8 @@ class Changes:
     """Finds what a node's directory has and the bucket lacks. ``known``: the bucket's catalog."""
 
     def __init__(self, state: NodeState, known: Catalog) -> None:
-        self._state, self.known = state, known
+        self._state = state
+        self.known = known
         self.profile: Callable[[], Profile] | None = None
         self.dropped_here: Collection[str] = ()
         """The dropped databases of which this node keeps the history."""

@@ -133,7 +133,8 @@ class Copier:
     def _download(self, transfers: ThreadPoolExecutor, history: History) -> list[str]:
         """Download all segments of a history, and add those from the journal. Returns an error
         message for each segment that could not be read."""
-        spooled, errors = History(self.spool / history.id), dict[Segment, str]()
+        spooled = History(self.spool / history.id)
+        errors = dict[Segment, str]()
         history.adopt(spooled, spooled.segments())
 
         def get(segment: Segment, copies: list[Stored]) -> None:

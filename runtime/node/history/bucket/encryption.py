@@ -109,7 +109,8 @@ class Secret:
     def decrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
         """The contents of the object ``name``. They are complete only if the iterator ends without
         an error. Raises :class:`Damaged` and :class:`WrongSecret`."""
-        rest, head = iter(chunks), b""
+        rest = iter(chunks)
+        head = b""
         while len(head) < HEAD and (chunk := next(rest, None)) is not None:
             head += chunk
         if head.startswith(_MAGIC_OF_0_2_0):
@@ -143,7 +144,8 @@ class Secret:
 
 def _blocks(chunks: Iterator[bytes], size: int, first: bytes) -> Iterator[tuple[bytes, bytes]]:
     """(nonce, block) for blocks of ``size`` bytes. The last is shorter, and may be empty."""
-    buffer, number = bytearray(first), 0
+    buffer = bytearray(first)
+    number = 0
     while True:
         while len(buffer) < size and (chunk := next(chunks, None)) is not None:
             buffer += chunk

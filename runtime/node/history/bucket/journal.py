@@ -88,8 +88,12 @@ class Journal:
         upload: Callable[[str, Position], None],
         attempt: Callable[[Callable[[], None]], Awaitable[bool]],
     ) -> None:
-        self._state, self._histories, self._prefix = state, histories, prefix
-        self._applying, self._upload, self._attempt = applying, upload, attempt
+        self._state = state
+        self._histories = histories
+        self._prefix = prefix
+        self._applying = applying
+        self._upload = upload
+        self._attempt = attempt
         self._witness = witness
         self.node: Final = state.config.peer[-8:]
         """This node's name in the journal."""
@@ -120,7 +124,8 @@ class Journal:
         """Send what is new every ``lag`` seconds, until cancelled. The next attempt comes sooner
         after a failure, or if a log was not read to its end."""
         while True:
-            due, recent = trio.current_time() + lag, clock.now() - RETRY_S
+            due = trio.current_time() + lag
+            recent = clock.now() - RETRY_S
             if not await self.flush():
                 due = trio.current_time() + RETRY_S
             elif any(not lag.because or lag.since > recent for lag in self._behind.values()):
@@ -148,7 +153,8 @@ class Journal:
         count = await self._count()
         if not await self._attempt(partial(self._prefix.append, node, self._entry, count)):
             return False
-        self._entry, self.waiting_since = Entry(), 0.0
+        self._entry = Entry()
+        self.waiting_since = 0.0
         self.sent += 1
         return True
 
@@ -176,7 +182,8 @@ class Journal:
         self._entry.catalog.databases.pop(incarnation, None)
 
     async def _collect(self) -> None:
-        applying, entry = self._applying(), self._entry
+        applying = self._applying()
+        entry = self._entry
         self._cursors = {
             key: cursor
             for key, cursor in self._cursors.items()
@@ -204,8 +211,10 @@ class Journal:
     async def _read(self, incarnation: str, generation: int) -> None:
         """Add a database's new writes to the next object. If the end of its log is not reached, for
         whatever reason, the database is left in ``_behind``."""
-        began, ranges = clock.now(), self._entry.ranges
-        replica, cursor = self._state.replicas.get(incarnation), self._cursors.get(incarnation)
+        began = clock.now()
+        ranges = self._entry.ranges
+        replica = self._state.replicas.get(incarnation)
+        cursor = self._cursors.get(incarnation)
         paused_at = replica.process.paused_at if replica else 0
         if paused_at and cursor and cursor.paused_at == paused_at:
             return

@@ -42,12 +42,16 @@ class Lag:
         uploaded: Callable[[str], Position],
         live: Callable[[], set[str]],
     ) -> None:
-        self._state, self._archiver, self._journal = state, archiver, journal
-        self._uploaded, self._live = uploaded, live
+        self._state = state
+        self._archiver = archiver
+        self._journal = journal
+        self._uploaded = uploaded
+        self._live = live
         self.oldest: float | None = None
         """When the oldest write that the bucket may lack was made, in Unix seconds, or None if
         there is no such write."""
-        self._unknown, self._measured = "", 0.0
+        self._unknown = ""
+        self._measured = 0.0
         self._reached: dict[str, Position] = {}
         self._found: dict[str, tuple[object, float | None]] = {}
         """The last result for each replica, with the facts that it depends on."""
@@ -66,7 +70,9 @@ class Lag:
             await trio.sleep(_POLL_S)
 
     async def _measure(self) -> None:
-        state, times, unknown = self._state, list[float](), self._unobserved()
+        state = self._state
+        times = list[float]()
+        unknown = self._unobserved()
         # Only these replicas can be ahead of the bucket. Every other replica has a complete
         # receipt.
         without_receipt = state.uploads.keys() | state.awake
@@ -82,7 +88,8 @@ class Lag:
                     times.append(oldest)
             except (HistoryError, OSError) as error:
                 unknown = f"the log of {replica.record.creation.label} cannot be read: {error}"
-        self.oldest, self._unknown = min(times, default=None), unknown
+        self.oldest = min(times, default=None)
+        self._unknown = unknown
         self._measured = clock.monotonic()
 
     def _unobserved(self) -> str:
@@ -97,9 +104,11 @@ class Lag:
         return ""
 
     async def _oldest(self, replica: Replica) -> float | None:
-        incarnation, reached = replica.incarnation, self._reach(replica)
+        incarnation = replica.incarnation
+        reached = self._reach(replica)
         # Only the log of a running replica can get a write while these facts stay the same.
-        work, process = self._state.uploads.get(incarnation), replica.process
+        work = self._state.uploads.get(incarnation)
+        process = replica.process
         stopped = process.state == "none" or process.paused_at
         facts = reached, process.run, stopped, work and work.through
         before, oldest = self._found.get(incarnation, (None, None))
@@ -110,7 +119,8 @@ class Lag:
 
     def _reach(self, replica: Replica) -> Position:
         """The position up to which the bucket is known to have all writes."""
-        incarnation, generation = replica.incarnation, replica.record.generation
+        incarnation = replica.incarnation
+        generation = replica.record.generation
         receipt = self._state.receipts.get(incarnation)
         reached = max(
             # Files are evicted only when the bucket has their contents (H7).

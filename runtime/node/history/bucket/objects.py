@@ -116,7 +116,9 @@ class Objects:
         # Load obstore before any thread uses this object. Of two threads that import it at once,
         # one may get a half-initialized module, and that would end the node.
         importlib.import_module("obstore.store")
-        self.url, self.cluster, self.secret = url, cluster, secret
+        self.url = url
+        self.cluster = cluster
+        self.secret = secret
         self.requests = Counter[str]()
         """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
         self._timeout = timedelta(seconds=timeout)

@@ -172,7 +172,9 @@ class Prefix:
     ) -> Iterator[tuple[list[Stored], Entry]]:
         """These objects of the journal, joined into entries of about :data:`BATCH` bytes. Those
         that are unreadable, or were compacted meanwhile, are left out."""
-        read, joined, size = list[Stored](), Entry(), 0
+        read = list[Stored]()
+        joined = Entry()
+        size = 0
         for stored in objects:
             with suppress(Missing):
                 if (entry := self._read(stored, Entry)) is not None and wanted(entry):
@@ -183,7 +185,9 @@ class Prefix:
                     size += sum(entry_range.size for entry_range in entry.ranges)
             if size >= BATCH:
                 yield read, joined
-                read, joined, size = [], Entry(), 0
+                read = []
+                joined = Entry()
+                size = 0
         if read:
             yield read, joined
 
@@ -225,7 +229,9 @@ class Prefix:
         """The join of the catalogs, without the journal's changes, and the objects that have it.
         Raises :class:`WrongSecret` if the secret opens none of them."""
         for _ in range(_RELISTS):
-            found, read, foreign = Catalog(), list[Stored](), None
+            found = Catalog()
+            read = list[Stored]()
+            foreign = None
             # If an object is missing, another node has replaced it, and the folder is listed again.
             with suppress(Missing):
                 for stored in self.objects.list("catalog"):
@@ -331,7 +337,8 @@ def lacking(
         positions: They are to be restorable afterwards, as far as ``ours`` has them.
         checkpoints: Also those that only make a restore faster, or let older ones expire.
     """
-    history, there = ours.history, set(theirs.segments)
+    history = ours.history
+    there = set(theirs.segments)
     newest = max((checkpoint.position for checkpoint in theirs.checkpoints()), default=None)
     base = max(
         (checkpoint.position for checkpoint in theirs.checkpoints() if not checkpoint.parent),

@@ -147,9 +147,14 @@ class Bucket(Service):
         tasks: trio.Nursery,
     ) -> None:
         state = node.state
-        self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
-        self._histories, self._directory = histories, directory
-        self._node, self._spare, self._tasks = node, spare, tasks
+        self._prefix = Prefix(objects)
+        self._schedule = schedule
+        self._state = state
+        self._histories = histories
+        self._directory = directory
+        self._node = node
+        self._spare = spare
+        self._tasks = tasks
         self._witness = witness
         self._rolled_back = rolled_back
         self._store_checked = False
@@ -169,7 +174,8 @@ class Bucket(Service):
         self._journal.changes.profile = profile
         self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
-        self._tried, self._compared = trio.Event(), False
+        self._tried = trio.Event()
+        self._compared = False
         self._unknown_since: float | None = clock.now()
         self._errors: dict[str, str] = {}
         """The error of each task whose last attempt has failed. The key of an upload is the id of
@@ -194,7 +200,8 @@ class Bucket(Service):
         self._tests = 0
         self._tested_at: float | None = None
         self._catalog_read = -math.inf
-        self._locks, self._compacting = Locks(), trio.Lock()
+        self._locks = Locks()
+        self._compacting = trio.Lock()
         self._uploads = trio.CapacityLimiter(_UPLOADS)
         self._file = directory / f"uploaded-{place(objects.url, objects.cluster)}.json"
 
@@ -301,7 +308,8 @@ class Bucket(Service):
         return max(0.0, clock.now() - min(filter(None, times), default=math.inf))
 
     def about(self) -> dict[str, Any]:
-        objects, behind = self._prefix.objects, self.behind
+        objects = self._prefix.objects
+        behind = self.behind
         has_failed = bool(self._failed_tests or self._losses)
         return {
             "url": f"{objects.url}/{objects.cluster}",
@@ -339,7 +347,8 @@ class Bucket(Service):
         return found
 
     def _lag_problems(self) -> Iterator[Finding]:
-        behind, errors = self.behind, [*self._errors.values()]
+        behind = self.behind
+        errors = [*self._errors.values()]
         because = next(iter((*errors, *self._journal.errors)), self._unknown() or "it is slow")
         detail = f"Databases keep working, and this node retries. The cause: {because}."
         if behind is None:
@@ -347,7 +356,8 @@ class Bucket(Service):
                 summary = "It is unknown whether the bucket has all writes"
                 yield Finding("warning", "bucket-behind", summary, detail)
         elif behind and (errors or behind > self._schedule.lag + LATE_S):
-            summary, age = "The bucket may lack writes", round(behind * 1e6)
+            summary = "The bucket may lack writes"
+            age = round(behind * 1e6)
             yield Finding("warning", "bucket-behind", summary, detail, age=age)
         elif errors:
             yield Finding("warning", "bucket-behind", "The bucket is not maintained", detail)
@@ -357,7 +367,9 @@ class Bucket(Service):
     async def upload(self, action: Upload) -> Position | None:
         """Run the engine's :class:`protocol.effects.Upload`. Returns the position up to which the
         bucket has all writes, or None if there were no files to verify."""
-        history, verify, listed = action.incarnation, action.verify, action.listed
+        history = action.incarnation
+        verify = action.verify
+        listed = action.listed
         try:
             head = await self._upload(history, action.through, True, verify, listed)
         except (HistoryError, OSError) as error:
@@ -378,7 +390,8 @@ class Bucket(Service):
             self._tasks.start_soon(self._insist, history)
 
     async def _insist(self, history: str) -> None:
-        due, backoff = self._due[history], Backoff(_POLL_S, _BACKOFF_MAX_S)
+        due = self._due[history]
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
         while history in self._state.replicas:
             due.again = False
             try:
@@ -419,7 +432,8 @@ class Bucket(Service):
                 # A database that was awake for less than ``history.lag`` is in no journal object.
                 self._journal.uncounted = True
             if known is not None and known != self._uploaded.get(history):
-                self._uploaded[history], self._saved = known, False
+                self._uploaded[history] = known
+                self._saved = False
             if verify and head is not None:
                 self._verified.add(history)
             return head
@@ -434,10 +448,13 @@ class Bucket(Service):
         cutoff: int,
         bookmarks: list[Position],
     ) -> tuple[_Uploaded | None, Position | None]:
-        prefix, own = self._prefix, self._histories.history(history)
-        known, whole = self._uploaded.get(history), own.timeline()
+        prefix = self._prefix
+        own = self._histories.history(history)
+        known = self._uploaded.get(history)
+        whole = own.timeline()
         ours = Timeline(history, whole.published())
-        files, head = _digest(ours), ours.head()
+        files = _digest(ours)
+        head = ours.head()
         if verify and head is None and all(segment.empty for segment in ours.segments):
             return known, None
         if through is None:
@@ -637,11 +654,14 @@ class Bucket(Service):
         """Compact the journal periodically. Each node compacts its own objects, and the older ones
         of any node, since that node may be dead. The journal is listed only while it may have
         objects, so an idle cluster sends no request."""
-        sent, live, left = -1, self._node.live(), True
+        sent = -1
+        live = self._node.live()
+        left = True
 
         def compact() -> None:
             nonlocal left
-            node, now = self._journal.node, clock.now()
+            node = self._journal.node
+            now = clock.now()
             found = self._prefix.journal()
             old = [
                 stored
@@ -657,9 +677,11 @@ class Bucket(Service):
         while True:
             await trio.sleep(self._interval("compaction", self._age / 2))
             if left or sent != self._journal.sent or live - self._node.live():
-                sent, left = self._journal.sent, True
+                sent = self._journal.sent
+                left = True
                 async with self._compacting:
-                    known, stored = self._journal.changes.known.copy(), Catalog()
+                    known = self._journal.changes.known.copy()
+                    stored = Catalog()
                     await self._try("compaction", compact)
                     self._journal.changes.learn(stored)
             live = self._node.live()
@@ -811,7 +833,8 @@ class Bucket(Service):
         for history in self._uploaded.keys() - self._state.replicas.keys():
             del self._uploaded[history]
         if not self._saved:
-            self._saved, data = True, msgspec.json.encode(self._uploaded)
+            data = msgspec.json.encode(self._uploaded)
+            self._saved = True
             try:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
                 # The file only saves work: if it is lost, these histories are listed once more.

@@ -38,7 +38,9 @@ class Backups(Service):
     """Reports the state of the backup. ``bucket`` is None if this node has none."""
 
     def __init__(self, node: LocalNode, bucket: Bucket | None) -> None:
-        self._node, self._state, self._bucket = node, node.state, bucket
+        self._node = node
+        self._state = node.state
+        self._bucket = bucket
         self._reports = PeerQuery(node.network, node.peer, "backup", NodeBackup, self._report)
 
     @property
@@ -78,7 +80,8 @@ class Backups(Service):
 
     async def _of_all_nodes(self) -> Backup:
         """What each known node reports."""
-        reports, names = await self._reports.send(self._node.live()), self._node.names.shown()
+        reports = await self._reports.send(self._node.live())
+        names = self._node.names.shown()
         nodes = [
             msgspec.structs.replace(reports.get(peer, NodeBackup()), name=names[peer])
             for peer in self._state.known

@@ -124,8 +124,10 @@ class Dropped(Service):
     def __init__(
         self, node: LocalNode, directories: Directories, histories: Histories, origins: Origins
     ) -> None:
-        self._node, self._directories = node, directories
-        self._histories, self._origins = histories, origins
+        self._node = node
+        self._directories = directories
+        self._histories = histories
+        self._origins = origins
         self._lock = trio.Lock()
         self._storing = trio.Lock()
         """Held by :meth:`store_notes`, so that an erasure leaves no note behind."""
@@ -179,7 +181,8 @@ class Dropped(Service):
 
     def _note(self, action: RemoveReplica) -> Note | None:
         """Return the note about a replica that is given up, or None unless it was dropped."""
-        key, record = action.incarnation, action.record
+        key = action.incarnation
+        record = action.record
         try:
             name = DatabaseName.of_internal(action.internal)
         except InvalidName:
@@ -231,10 +234,8 @@ class Dropped(Service):
     async def _retire(self, incarnation: str) -> None:
         if (note := self.notes.get(incarnation)) is None:
             return
-        files, archiver = (
-            self._directories.replica(note.internal, incarnation),
-            self._histories.archiver,
-        )
+        files = self._directories.replica(note.internal, incarnation)
+        archiver = self._histories.archiver
         if incarnation in self._node.state.replicas:
             # The replica still exists, so the drop was lost with the node that announced it,
             # or this node has ended between the note and the commit.
@@ -251,7 +252,8 @@ class Dropped(Service):
     def _archive(self, note: Note, files: ReplicaFiles) -> Note:
         """Copy the rest of a replica's log into its history, and return the updated note. The
         replica is set aside unless the history is verified to have all of its contents."""
-        history, end = self._histories.history(note.incarnation), None
+        history = self._histories.history(note.incarnation)
+        end = None
         try:
             if (unstarted := note.unstarted) is not None:
                 history.begin(unstarted)
@@ -319,7 +321,8 @@ class Dropped(Service):
         name = given.into or given.name
         internal_of(given.app, name)
         notes = await self._chosen(given)
-        (end, complete), note = newest(notes), latest(notes)
+        (end, complete) = newest(notes)
+        note = latest(notes)
         if end is None or not (complete or given.force):
             forced = "; to take the newest copy that is left, force it" if end else ""
             raise Rejected(
@@ -357,7 +360,8 @@ class Dropped(Service):
         """Return the notes of the incarnation to undrop. If several of this name were dropped, the
         caller must name one, unless all the others have been brought back before. Raises
         :class:`Rejected`."""
-        internal, began = internal_of(given.app, given.name), trio.current_time()
+        internal = internal_of(given.app, given.name)
+        began = trio.current_time()
         state = self._node.state
         while True:
             every = await self.everywhere(f"{given.app}/{given.name}")

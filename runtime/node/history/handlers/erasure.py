@@ -53,8 +53,11 @@ class Erasures(Service):
     def __init__(
         self, node: LocalNode, directories: Directories, histories: Histories, dropped: Dropped
     ) -> None:
-        self._node, self._state, self._directories = node, node.state, directories
-        self._histories, self._dropped = histories, dropped
+        self._node = node
+        self._state = node.state
+        self._directories = directories
+        self._histories = histories
+        self._dropped = dropped
         self._file = state_files.Durable(directories.data_dir / FILE)
         self._orders = state_files.read(self._file.path, dict[str, Order])
         self._answers: dict[str, dict[str, str]] = {}
@@ -69,7 +72,8 @@ class Erasures(Service):
         """Erase the dropped databases of a name."""
         # The members of a database that is dropped here may not have noted that yet.
         dropped = await self._drop(given, request) if given.drop else []
-        internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
+        internal = internal_of(given.app, given.name)
+        database = f"{given.app}/{given.name}"
         notes = [*map(latest, await self._dropped.everywhere(given.app))]
         pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
         # An incarnation is erased only if it is known to belong to this name, whoever names it.
@@ -146,7 +150,8 @@ class Erasures(Service):
             await self._file.store(self._orders)
 
     def _waiting(self, order: Order) -> dict[str, str]:
-        answers, state = self._answers.get(order.id, {}), self._state
+        answers = self._answers.get(order.id, {})
+        state = self._state
         every = {peer: answers.get(peer, "has not responded") for peer in state.known}
         return {peer: why for peer, why in every.items() if why and peer not in state.retired}
 
@@ -165,7 +170,8 @@ class Erasures(Service):
 
     async def _on_keep(self, subject: str) -> str:
         order = msgspec.json.decode(subject, type=Order)
-        self._orders[order.id], self._file.changed = order, True
+        self._orders[order.id] = order
+        self._file.changed = True
         return await self._file.store(self._orders)
 
     async def _on_erase(self, subject: str) -> str:
@@ -179,7 +185,8 @@ class Erasures(Service):
         raise AssertionError
 
     async def _erase_here(self, order: Order) -> str:
-        state, directories = self._state, self._directories
+        state = self._state
+        directories = self._directories
         if state.syncing or any(
             incarnation in state.records or incarnation in state.replicas
             for incarnation in order.incarnations
@@ -218,7 +225,8 @@ class Erasures(Service):
 def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
     """Return the names of the databases that began with the rows of an erased one, directly or
     through other forks."""
-    found, names = set(erased), set[str]()
+    found = set(erased)
+    names = set[str]()
     while new := [
         child for child in children if child[0] not in found and found.intersection(child[1])
     ]:

@@ -84,7 +84,8 @@ class Origins(Service):
         if 0 < (limit := quotas.of_database(self.node.state, there)) < contents.size:
             detail = f"it has {contents.size} bytes, and {app}/{name} may have {limit}"
             raise Rejected(detail, "quota-reached")
-        origin, sources = contents.origin, contents.sources
+        origin = contents.origin
+        sources = contents.sources
         if there:
             await self.serving.before_restore(request, there, origin, sources, contents.size)
             receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)

@@ -84,7 +84,10 @@ class Past(Service):
         audit: AuditLog,
         fits_again: Callable[[str], bool],
     ) -> None:
-        self._node, self._state, self._histories, self._audit = node, node.state, histories, audit
+        self._node = node
+        self._state = node.state
+        self._histories = histories
+        self._audit = audit
         self._serving = serving
         self._directory = node.data_dir / DIRECTORY
         self._handed: dict[Path, float] = {}
@@ -102,7 +105,8 @@ class Past(Service):
 
     async def _position(self, record: Record, at: str, before: str = "") -> Position:
         """The position that ``at`` names, or the one before the write at ``before``."""
-        resolve, incarnation = self._histories.resolve, record.incarnation
+        resolve = self._histories.resolve
+        incarnation = record.incarnation
         with explained():
             if before:
                 return await resolve(incarnation, before=parse_position(before, "before"))
@@ -237,7 +241,8 @@ class Past(Service):
     async def fork(self, given: operations.Fork, request: Request) -> operations.Forked:
         """Create a new database from a point in this one's history. The source's members are
         preferred as the fork's members, since they only need to make hard links."""
-        record, scope = request.record, request.caller.scope
+        record = request.record
+        scope = request.caller.scope
         if given.at != NOW and scope not in ("admin", "operator"):
             detail = f"this key is for scope {scope}; the past has deleted rows, and needs admin"
             raise Rejected(detail, "forbidden")
@@ -245,7 +250,8 @@ class Past(Service):
         if given.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
             raise Rejected("ttl is 1 s to 365 days: seconds, or a duration as 1h", "bad-request")
         origin = Origin(record.incarnation, await self._position(record, given.at))
-        app, sources = record.creation.app, self._histories.members(record.incarnation)
+        app = record.creation.app
+        sources = self._histories.members(record.incarnation)
         # Each node counts its own replicas, and this one may have none of them.
         room = await self._room.send(self._node.live() & {*sources}, record.incarnation)
         if not all(room.values()):
@@ -267,7 +273,8 @@ class Past(Service):
         position."""
         if bool(given.at) == bool(given.before) or given.at == NOW:
             raise Rejected("give either at or before, with a point in the past", "bad-request")
-        record, incarnation = request.record, request.record.incarnation
+        record = request.record
+        incarnation = request.record.incarnation
         client = _digest(request.idempotency_key or randomness.name(32))
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
         used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
@@ -340,7 +347,8 @@ class Past(Service):
 
 
 def _write(part: search.Part) -> operations.HistoryWrite:
-    effect, tables = part.effect, None
+    effect = part.effect
+    tables = None
     if effect is not None:
         tables = {
             name: RowCounts(counts.inserted, counts.updated, counts.deleted)

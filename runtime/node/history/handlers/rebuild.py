@@ -198,7 +198,8 @@ class Placement(Service):
     async def run(self) -> None:
         """Every node runs this, and it returns when no database is left. All progress is in the
         directory, so a restart only continues the work."""
-        node, state = self._node, self._node.state
+        node = self._node
+        state = self._node.state
         while not state.store or state.syncing or _unplaced(state):
             await trio.sleep(_POLL_S)
             if state.syncing or len(node.live()) < state.config.replication_factor:

@@ -40,7 +40,9 @@ class Recovery(Service):
     """Runs ``torpor recover`` on the node that has the request."""
 
     def __init__(self, node: LocalNode, bucket: Bucket | None) -> None:
-        self._node, self._state, self._bucket = node, node.state, bucket
+        self._node = node
+        self._state = node.state
+        self._bucket = bucket
         self._lacking = PeerQuery(node.network, node.peer, "lacking", list[str], self._own)
 
     @handles(operations.RECOVER)
@@ -50,7 +52,8 @@ class Recovery(Service):
         if given.all == bool(given.name):
             raise Rejected("give either a name, or all", "bad-request")
         catalog = await self._catalog(given)
-        records, missed = self._chosen(given), self._missed(given, catalog)
+        records = self._chosen(given)
+        missed = self._missed(given, catalog)
         if not (given.all or records or missed):
             raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
         lost = await self._lost(records) if given.all or given.dry_run or missed else []
@@ -126,7 +129,8 @@ class Recovery(Service):
 
     def _own(self, incarnations: str) -> list[str]:
         """Return the incarnations of which this node has lost the data, or its promises (P62)."""
-        state, lacking = self._state, advice.lacking(self._state)
+        state = self._state
+        lacking = advice.lacking(self._state)
         if state.syncing:
             return []
         return [
@@ -138,7 +142,8 @@ class Recovery(Service):
         ]
 
     async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
-        key, name = record.incarnation, record.creation.label
+        key = record.incarnation
+        name = record.creation.label
         # The bucket lists this database as dropped, so after a recovery it would have no backup.
         if key in catalog.dropped:
             raise Rejected(f"{_DROPPED}; finish that with torpor drop {name}", "conflict")
@@ -170,5 +175,6 @@ def _needing_bucket() -> Generator[None]:
 
 
 def _result(record: Record, recovered: bool, detail: str) -> Recovered:
-    app, name = record.creation.app, record.creation.name
+    app = record.creation.app
+    name = record.creation.name
     return Recovered(detail=detail, app=app, name=name, recovered=recovered)

@@ -36,7 +36,8 @@ class Serving(Service):
     """Runs on the node that has the request, which need not be a member."""
 
     def __init__(self, node: LocalNode, builds: Prebuilds) -> None:
-        self._node, self._orders = node, builds.orders
+        self._node = node
+        self._orders = builds.orders
         self._doing: dict[str, str] = {}
         """The present step of each of this node's requests, by APP/NAME."""
         self._progress = PeerQuery(

@@ -93,7 +93,8 @@ def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> t
         own = connection.sock.getsockname()[0]
         connection.request("POST", f"{PATH}/{token.expires}/{token.request_proof(certificate)}")
         response = connection.getresponse()
-        body, proof = response.read(_BODY_BYTES), response.getheader(PROOF)
+        body = response.read(_BODY_BYTES)
+        proof = response.getheader(PROOF)
     if proof is None:
         raise NotJoined(f"{url} is a gateway for clients; {_WHICH_URL}")
     if response.status != HTTPStatus.OK:

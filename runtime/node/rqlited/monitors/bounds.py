@@ -99,7 +99,8 @@ class BoundsMonitor:
         twice more."""
         due = 2 * sum(self._wal_bytes.values())
         spare = max(0, self._reserve.spare() - due)
-        reported, stored = self._reported, self._stored()
+        reported = self._reported
+        stored = self._stored()
         exhausted = short and self._reserve.exhausted()
         if (
             reported is None

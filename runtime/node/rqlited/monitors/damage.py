@@ -152,7 +152,8 @@ class DamageMonitor:
                 run.end_touched(str(touch))
         if not run.is_serving:
             return
-        incarnation, now = run.spec.incarnation, trio.current_time()
+        incarnation = run.spec.incarnation
+        now = trio.current_time()
         restarted = now - self._restarted.get(incarnation, -math.inf)
         rebuilt = now - self._rebuilt.get(incarnation, -math.inf)
         if restarted < MEMORY_S and rebuilt > REBUILD_S and len(run.spec.sources) > 1:

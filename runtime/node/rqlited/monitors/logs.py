@@ -79,8 +79,10 @@ class LogMonitor:
             await self._shorten(run)
 
     async def _shorten(self, run: Run) -> None:
-        files, long = run.files, self._supervisor.config.long_log
-        size, needed = run.unsnapshotted_bytes, run.installs.repeats
+        files = run.files
+        long = self._supervisor.config.long_log
+        size = run.unsnapshotted_bytes
+        needed = run.installs.repeats
         if size < long and not needed and not _has_many_entries(files):
             self._short_at[run] = run.usage.uses
             return

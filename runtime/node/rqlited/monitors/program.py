@@ -53,7 +53,8 @@ class ProgramMonitor:
         return self._supervisor.failed_starts, found.st_ino, found.st_ctime_ns
 
     async def _try(self) -> str:
-        path, null = self._binary.path, subprocess.DEVNULL
+        path = self._binary.path
+        null = subprocess.DEVNULL
         try:
             process = await confined_start.open_process(
                 self._confinement, [str(path), "-version"], stdin=null, stdout=null, stderr=null

@@ -51,7 +51,8 @@ class StallMonitor:
 
     def found(self) -> dict[str, Stall]:
         """Return the stalled processes, by incarnation."""
-        now, runs = trio.current_time(), set(self._supervisor.running())
+        now = trio.current_time()
+        runs = set(self._supervisor.running())
         return {
             run.spec.incarnation: Stall(run.process.pid, now - since, run.killed)
             for run, since in self._since().items()

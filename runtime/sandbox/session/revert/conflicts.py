@@ -105,7 +105,8 @@ class Reference:
     def parents_in_use(self) -> Iterator[Conflicts]:
         """Before rows are put back, yield the parents that would lose a key to which a later write
         refers."""
-        child, parent = self.child, self.parent
+        child = self.child
+        parent = self.parent
         loses_key = f"op != 'delete' AND conflict IS NULL AND {has_any(self._parent_mask)}"
         if not parent.count(loses_key):
             return
@@ -124,7 +125,8 @@ class Reference:
     def children_without_parents(self, *, enforced: bool) -> Iterator[Conflicts]:
         """After rows were put back, yield the children that have got another parent than they had.
         If foreign keys are ``enforced``, also yield those that have none."""
-        child, parent = self.child, self.parent
+        child = self.child
+        parent = self.parent
         name = parent.table.name
         restored = (
             f"(SELECT * FROM {child.undo} WHERE op != 'insert' AND conflict IS NULL "

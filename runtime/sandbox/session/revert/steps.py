@@ -36,7 +36,9 @@ class Revert:
     a client afterwards. Methods raise :class:`Failed` and apsw.Error."""
 
     def __init__(self, db: Any, changed: ChangedRows, limits: Limits) -> None:
-        self._db, self._changed, self._limits = db, changed, limits
+        self._db = db
+        self._changed = changed
+        self._limits = limits
         self._target = LoggedRequest("", 0, None)
         self._effect = Effect()
         """The effect of the request to undo."""
@@ -99,16 +101,19 @@ class Revert:
 
     def _begin(self, target: LoggedRequest) -> None:
         db = self._db
-        self._target, self._effect = target, target.effect or Effect()
+        self._target = target
+        self._effect = target.effect or Effect()
         db.create_scalar_function(OVERLAP, overlap, 2, deterministic=True)
         for schema in ("main", "temp"):
             db.execute(f"PRAGMA {schema}.cache_size = -{_CACHE_KIB}")
-        self._tables, self._references = {}, []
+        self._tables = {}
+        self._references = []
         own = {name.lower() for name in self._effect.tables}
         for key in conflicts.foreign_keys(db, tables.definitions(db)):
             if own.isdisjoint((key.child.lower(), key.parent.lower())):
                 continue
-            child, parent = self._track(key.child), self._track(key.parent)
+            child = self._track(key.child)
+            parent = self._track(key.parent)
             if child is not None and parent is not None:
                 self._references.append(Reference(db, key, child, parent, self._redefined))
         found = filter(None, map(self._track, self._effect.tables))
@@ -127,7 +132,8 @@ class Revert:
         return self._tables[name.lower()]
 
     def _note(self, request: LoggedRequest) -> None:
-        target, effect = self._target, request.effect
+        target = self._target
+        effect = request.effect
         if request.position == target.position and request.place != target.place and effect:
             self._note_beside(request.name, effect)
         if request.position == target.position and request.place <= target.place:
@@ -317,7 +323,8 @@ class Revert:
     def _put_back(self, untouched: set[str], *, skip: bool, foreign_keys: bool) -> Reverted:
         """Put the rows back, in a transaction that stays open. The virtual tables in ``untouched``
         get their old bytes. Triggers write the others, which are then checked."""
-        db, triggers = self._db, self._triggers
+        db = self._db
+        triggers = self._triggers
         assert triggers is not None
         shadows = [changes for name in sorted(untouched) for changes in self._shadows.get(name, ())]
         checked = [it for it in self._contents if it.is_checkable and it.name not in untouched]

@@ -54,7 +54,8 @@ class Writes:
     def _delete(self, changes: Changes, op: str) -> _Failures:
         table = changes.table
         if table.has_separate_rowid:
-            columns, found = table.rowid, "rid"
+            columns = table.rowid
+            found = "rid"
         else:
             columns = ", ".join(quoted(column) + table.collate(column) for column in table.key)
             found = ", ".join(changes.keys)

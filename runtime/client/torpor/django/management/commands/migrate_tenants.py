@@ -74,7 +74,8 @@ class Command(BaseCommand):
         self._migrate(template_of(connections[using]), options)
 
         # List the tenants again at the end, because one may have been forked from the old template.
-        tried, failed = set[str](), list[str]()
+        tried = set[str]()
+        failed = list[str]()
         while not tried.issuperset(tenants := list_tenants(using=using)):
             names = [name for name in tenants if name not in tried]
             tried.update(names)
