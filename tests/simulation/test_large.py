@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,7 @@ from runtime.node.history.service import Histories
 from runtime.node.migrations.rollouts import Rollouts
 from runtime.node.network.rpc import PeerRejected
 from runtime.node.services.service import Request
+from tests.simulation import cluster
 from tests.simulation.cluster import MACHINE, Machine
 from tests.simulation.life import Life, Options
 from tests.simulation.rqlited import Rqlited
@@ -195,6 +197,25 @@ def test_restore_changes_nothing_if_its_client_leaves_during_the_prebuild(
     run(scene)
 
 
+def test_restore_changes_nothing_if_its_key_is_revoked_during_the_prebuild(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scene(life: Life) -> None:
+        created = (await life._insist(1, "POST admin/key/create", scope="admin")).body
+        route, fields, _ = REQUESTS["restore"]
+        async with trio.open_nursery() as nursery:
+            with monkeypatch.context() as signed:
+                signed.setattr(cluster, "_KEY", created["key"])
+                nursery.start_soon(partial(life._request, 1, route, **fields))
+                await trio.sleep(5)
+            await life._insist(0, "POST admin/key/revoke", id=created["id"])
+        assert len(prebuilt_files(life)) == 3
+        assert await value(life, "t0") == 1
+
+    delay_prebuilds(monkeypatch, node1=20, node2=20, node3=20)
+    run(scene)
+
+
 @pytest.mark.parametrize("is_repetition", [False, True])
 def test_restore_that_is_overtaken_during_its_prebuild_changes_nothing(
     run: Run, monkeypatch: pytest.MonkeyPatch, is_repetition: bool
@@ -266,6 +287,24 @@ def test_restore_succeeds_on_disks_without_room_for_a_prebuild(
         assert len(bootstrapped) == 3
 
     monkeypatch.setattr(DiskReserve, "spare", lambda _reserve: 0)
+    run(scene)
+
+
+def test_fork_that_does_not_fit_on_the_disks_is_not_woken(
+    run: Run, bootstrapped: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its files would take the disks' reserve, which stops the writes of all tenants."""
+
+    async def scene(life: Life) -> None:
+        route, fields, name = REQUESTS["fork"]
+        with monkeypatch.context() as full:
+            full.setattr(DiskReserve, "spare", lambda _reserve: 0)
+            response = await life._request(1, route, **fields)
+            await trio.sleep(2)
+        assert "the fork t1 is created, but it was not started" in response.body["detail"]
+        assert (serves(life, name), bootstrapped) == (False, [])
+        assert await value(life, name) == 1
+
     run(scene)
 
 

@@ -33,6 +33,7 @@ from torpor.cli.transfers import LONGEST_S, export
 
 _THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
 _BROKEN: Final = ", but parts of it do not work"
+_UNKNOWN: Final = "it is not known whether the import has happened; see torpor history"
 _CORRECT: Final = "correct what the warnings name, in the source or after the import"
 
 
@@ -289,13 +290,12 @@ def _upload(where: Target, source: Source, *, replace: bool) -> Imported:
             raise _failure(error) from None
         except KeyboardInterrupt:
             # This is not raised as Failed, after which a folder's next file would be imported.
-            sent = "interrupted, but this file was already sent, so its import goes on"
-            outcome = sent if done == size else "nothing was imported: it was interrupted"
+            was_sent = done == size
+            outcome = f"interrupted; {_UNKNOWN if was_sent else 'nothing was imported'}"
             again = "For a folder, run the command again to import the rest"
             raise click.ClickException(f"{_name(where)}: {outcome}. {again}") from None
 
 
 def _failure(error: TorporError) -> Failed:
-    unknown = "it is not known whether the import has happened; see torpor history"
-    outcome = unknown if error.may_have_committed else "nothing was imported"
+    outcome = _UNKNOWN if error.may_have_committed else "nothing was imported"
     return type(failed(error))(f"{outcome}: {error.type}: {error.detail}")

@@ -468,6 +468,10 @@ class Connection(Accepted):
             self._phase = _ANSWERING
             self._exchanges[-1].more_body = False
             self._exchanges[-1].notify()
+            if self._input.read_paused and len(self._exchanges) == 1:
+                # The end of a large body has paused the reading. Without reading, the connection
+                # would not notice that the client leaves, and its request would not be cancelled.
+                self._input.resume_reading()
         else:  # it was answered before its whole body had come
             self._phase = _WAITING
             self.since = self._loop.time()

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import product
 from typing import Any, Final, NamedTuple
 
@@ -247,8 +248,10 @@ class Queues:
         abandoned = Abandoned(self._config.worker, order.request)
 
         async def notify_when_cancelled() -> None:
-            while not call.ticket.cancelled:  # noqa: ASYNC110 (a ticket has no event)
-                await asyncio.sleep(_CANCELLED_POLL_S)
+            with suppress(ApiError):
+                while not call.ticket.cancelled:
+                    await asyncio.sleep(_CANCELLED_POLL_S)
+                    call.caller.check()  # A restore may take minutes, and outlive its key.
             self._send(abandoned)
 
         watch = asyncio.create_task(notify_when_cancelled()) if operation.changes else None

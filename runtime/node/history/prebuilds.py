@@ -10,7 +10,6 @@ and their files need not survive a crash.
 
 from __future__ import annotations
 
-import errno
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -56,11 +55,13 @@ class Order(msgspec.Struct, frozen=True):
 
 class Report(msgspec.Struct, frozen=True):
     """A member's response to an order. ``size`` and ``written`` are bytes. ``ended`` means that
-    there is nothing to wait for, although the prebuild may have failed."""
+    there is nothing to wait for, although the prebuild may have failed. ``is_full`` means that
+    none was begun, because the member's disk has no room for the database."""
 
     size: int
     written: int = 0
     ended: bool = False
+    is_full: bool = False
 
 
 @frozen
@@ -125,6 +126,8 @@ class Prebuilds(Service):
                 return Report(size)
             if self._is_needless(order):
                 return Report(size, ended=True)
+            if self._lacks_room(size):
+                return Report(size, ended=True, is_full=True)
             place = self._directories.prebuilt(order.incarnation) / randomness.name()
             build = self._builds[key] = _Build(place, size)
             self._tasks.start_soon(self._keep, order, build)
@@ -151,6 +154,14 @@ class Prebuilds(Service):
             return max(sizes)
 
         return await threads.run(estimate)
+
+    def _lacks_room(self, size: int) -> bool:
+        """Return whether the disk is known to have no room for two more copies. rqlited copies the
+        file when it starts, and an old replica may still be there by then."""
+        try:
+            return self._reserve.spare() < 2 * size
+        except OSError:
+            return False
 
     def _is_needless(self, order: Order) -> bool:
         """Return whether no bootstrap would take the file. A member that does not know a new
@@ -181,9 +192,6 @@ class Prebuilds(Service):
             del self._builds[order.incarnation, order.generation.origin]
 
     async def _write(self, order: Order, build: _Build) -> None:
-        # rqlited copies the file when it starts, and an old replica may still be there by then.
-        if self._reserve.spare() < 2 * build.size:
-            raise OSError(errno.ENOSPC, "the disk has no room for two more copies")
         history = self._histories.history(order.incarnation)
         origin = order.generation.origin
 

@@ -82,8 +82,8 @@ class Request:
     """The arguments of the request's entry in the audit log. A handler may add to them."""
     resolved: Record | None = None
     is_abandoned: bool = False
-    """The HTTP client has left. A handler that prepares a change for long checks this before it
-    makes the change."""
+    """The HTTP client has left, or its key is no longer valid. A handler that takes long to prepare
+    a change checks this before it makes the change."""
 
     @property
     def record(self) -> Record:

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from runtime.gateway.edge import accepted
+from runtime.gateway.edge import accepted, asgi
 from runtime.gateway.edge import connection as connection_module
 from runtime.gateway.edge import listener as listening_module
 from runtime.gateway.edge.parse_budget import SLICE
@@ -114,6 +114,28 @@ def test_pipelined_requests_are_answered_in_order() -> None:
         )
         answers = rest(client).split(b"HTTP/1.1 200 OK")[1:]
         assert [response[-1:] for response in answers] == [b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("size", [10, connection_module._BUFFERED + 1])
+def test_request_is_cancelled_if_its_client_leaves_after_a_body_of_any_size(size: int) -> None:
+    """The last byte of the larger body fills the buffer, which pauses the socket's reading."""
+    has_body, is_cancelled = threading.Event(), threading.Event()
+
+    async def work(scope: Any, _receive: Any, _send: Any) -> None:
+        exchange = scope[asgi.EXCHANGE]
+        while exchange.more_body:  # noqa: ASYNC110 (all of the body is to wait in the buffer)
+            await asyncio.sleep(0.001)
+        await exchange.read()
+        has_body.set()
+        while not exchange.ticket.cancelled:  # noqa: ASYNC110 (a ticket has no event)
+            await asyncio.sleep(0.001)
+        is_cancelled.set()
+
+    with serve(work) as served:
+        with served.client() as client:
+            client.sendall(b"POST / HTTP/1.1\r\nContent-Length: %d\r\n\r\n" % size + bytes(size))
+            assert has_body.wait(20)
+        assert is_cancelled.wait(20)
 
 
 def test_request_body_times_out_only_below_the_minimum_rate(

@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 import trio
 
-from protocol.wire.records import Generation, Origin, Record
+from protocol.wire.records import FIRST_GENERATION, Generation, Origin, Record
 from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import OneDatabase, Rejected
 from runtime.node.history import prebuilds
@@ -65,18 +65,20 @@ class Serving(Service):
             The largest estimate of those bytes, for :meth:`until_served`.
 
         Raises:
-            Rejected: The client has left, or another restore has taken effect meanwhile. Nobody
-                would expect this restore then, which may have been ordered minutes ago.
+            Rejected: Meanwhile the client has left, its key has ended, or another restore has taken
+                effect. Nobody would expect this restore then, which may be minutes old.
         """
         records = self._node.state.records
         if (record := records.get(incarnation)) is None:
             return size
         successor = Generation(record.generation.number + 1, origin)
-        size = await self._prebuild(record, successor, sources, size)
+        size, _ = await self._prebuild(record, successor, sources, size)
         if size < prebuilds.LARGE:
             return size
         if request.is_abandoned:
-            raise Rejected("the client has left, so nothing was restored")
+            raise Rejected(
+                "the client has left or its key is no longer valid: nothing was restored"
+            )
         current = records.get(incarnation, record)
         is_overtaken = current.generation.number != record.generation.number
         if is_overtaken and current.receipt(key) is None:
@@ -94,14 +96,24 @@ class Serving(Service):
             size: Its bytes, if the caller knows them.
 
         Raises:
-            Rejected: ``may-have-committed`` if it does not wake. That is the type after which no
-                client repeats a request as if nothing had happened.
+            Rejected: ``may-have-committed`` if it does not wake, or is new and does not fit. That
+                is the type after which no client repeats a request as if nothing had happened.
         """
         records = self._node.state.records
         if (record := records.get(incarnation)) is None:
             return
-        if await self._prebuild(record, record.generation, (), size) < prebuilds.LARGE:
+        size, full_disks = await self._prebuild(record, record.generation, (), size)
+        if size < prebuilds.LARGE:
             return
+        # Waking a new database that fills the disks would stop the writes of all other tenants.
+        # A restored database is woken in any case, because its files replace the old ones.
+        is_new = record.generation.number == FIRST_GENERATION.number
+        if is_new and len(record.peers) - full_disks < record.quorum:
+            raise Rejected(
+                f"{done}, but it was not started, because its members' disks have no room for "
+                f"twice its {size // 10**6} MB. Drop it, or make room before you use it",
+                "may-have-committed",
+            )
         cause = ""
         with self.step(record.creation.label, "starting it"):
             for attempt in range(_WAKES):
@@ -114,10 +126,14 @@ class Serving(Service):
 
     async def _prebuild(
         self, record: Record, generation: Generation, sources: tuple[str, ...], size: int
-    ) -> int:
-        """Wait until a majority of the members has ended its prebuilds, or all that take part.
-        Returns the largest estimate of the size, at once if that is small. A member of an earlier
-        release never responds, so it takes no part."""
+    ) -> tuple[int, int]:
+        """Wait until a majority of the members has ended its prebuilds, or all that take part. A
+        member of an earlier release never responds, so it takes no part.
+
+        Returns:
+            The largest estimate of the size, at once if that is small, and the number of members
+            whose disks have no room for the database.
+        """
         reports: dict[str, Report] = {}
         sources = (*sources, *record.peers)
         with self.step(record.creation.label, "building its files"):
@@ -135,7 +151,7 @@ class Serving(Service):
                 doing = f"building its files, {min(written) // 10**6} of about {size // 10**6} MB"
                 self._doing[record.creation.label] = doing
                 await trio.sleep(_POLL_S)
-        return size
+        return size, sum(report.is_full for report in reports.values())
 
     @contextmanager
     def step(self, label: str, doing: str) -> Generator[None]:
