@@ -263,7 +263,7 @@ def test_replay_fails_if_its_history_is_on_a_file_system_that_loses_its_connecti
 
 
 def test_every_program_that_confines_itself_is_attacked() -> None:
-    root = Path(limits.__file__).parents[2]
+    root = Path(limits.__file__).parents[3]
     confining = ("confine(", "limits.enter(", "sandbox.start(", "process.main(")
     callers = {
         ".".join(file.relative_to(root).with_suffix("").parts)
