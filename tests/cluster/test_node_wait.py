@@ -5,10 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 
 from tests.cli.command import torpor
 from tests.cluster.actions import holdable, starts_held
-from tests.launcher import Node, cluster
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster
 from tests.waits import (
     log_end,
     until_asleep,
@@ -35,6 +36,15 @@ async def missing(node: Node) -> str:
     code, text = await torpor(node, "node", "wait", "--timeout", "1ms")
     assert code == 1, text
     return " ".join(text.split())
+
+
+async def missing_once_ports_are_checked(node: Node) -> str:
+    """Like :func:`missing`, after a restart. The nodes then check each other's ports, and until
+    they have, the command does not look at the databases."""
+    with trio.fail_after(WAIT_TIMEOUT):
+        while "have not been checked yet" in (text := await missing(node)):  # noqa: ASYNC110
+            await trio.sleep(POLL_INTERVAL)
+    return text
 
 
 async def test_R68_node_wait_returns_only_when_all_replicas_have_caught_up(tmp_path: Path) -> None:
@@ -65,7 +75,7 @@ async def test_R68_node_wait_returns_only_when_all_replicas_have_caught_up(tmp_p
             await restarted.start()
             await until_live(nodes)
             await until_eligible(nodes)
-            text = await missing(first)
+            text = await missing_once_ports_are_checked(first)
             assert "shop/users: the replica on node2 does not serve yet" in text
             assert "shop/behind: the replica on node2 has not caught up" in text
             assert "the replica on node2 does not serve yet" in await missing(restarted)
