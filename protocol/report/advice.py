@@ -414,7 +414,7 @@ def _zones(turn: Turn) -> Iterator[Finding]:
             shared.append((group, sorted(zone or "no zone" for zone in zones)))
     if shared:
         count = size_of(group for group, _ in shared)
-        (group, zones) = shared[0]
+        group, zones = shared[0]
         then = "To move one, raise its number of replicas and then lower it again."
         if not any(len(zones) < more <= len(staying) for more in limits.REPLICA_COUNTS):
             then = "To move them, decommission a node of that zone, and then run that with --undo."

@@ -307,7 +307,7 @@ class Hops:
                 self._avoid(peer)
             elif query.relay:
                 now = self._schedule.now
-                (relay, until) = self._relays.get(query.database, ("", 0))
+                relay, until = self._relays.get(query.database, ("", 0))
                 if relay != peer or until <= now:
                     self._relays[query.database] = peer, now + timings.RELAY_TTL
             elif not query.stand_in:

@@ -35,7 +35,7 @@ from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
 from tests.bench.scale import scale
-from tests.bench.systems import POSTGRES
+from tests.bench.systems import POSTGRES, python_of
 from tests.harness.machines import enter_namespaces
 from torpor import TorporError
 
@@ -318,7 +318,10 @@ def _postgres_or_checkout(text: str) -> str:
         return text
     if not Path(text, "runtime", "node").is_dir():
         raise argparse.ArgumentTypeError("this is neither `postgres` nor a checkout of Torpor")
-    return str(Path(text).resolve())
+    checkout = Path(text).resolve()
+    if not python_of(checkout).exists():
+        raise argparse.ArgumentTypeError(f"run `make install` in {checkout} first")
+    return str(checkout)
 
 
 def _at_least(least: int) -> Callable[[str], int]:

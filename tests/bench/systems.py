@@ -12,6 +12,7 @@ import json
 import math
 import os
 import shutil
+import subprocess
 import sys
 import time
 from collections import Counter, defaultdict
@@ -27,7 +28,7 @@ import trio
 from attrs import Factory, define, field
 
 from runtime.cli.spawned.cluster import formed
-from runtime.cli.spawned.node import Start, command
+from runtime.cli.spawned.node import Start
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from tests.bench import postgres, traffic
 from tests.bench.baseline import CREATE
@@ -297,6 +298,12 @@ def imports_from(checkout: Path) -> dict[str, str]:
     return {"PYTHONPATH": f"{checkout}{os.pathsep}{checkout / 'runtime' / 'client'}"}
 
 
+def python_of(checkout: Path) -> Path:
+    """Return the Python in which this checkout is installed. Its nodes cannot use ours, because a
+    node's relay ignores ``PYTHONPATH``."""
+    return Path(sys.executable) if checkout == HERE else checkout / ".venv" / "bin" / "python"
+
+
 def start_from(checkout: Path, inside: Sequence[str] = ()) -> Start:
     """Return the function that starts a node of this checkout, in the program ``inside``. The node is
     not forked, because it would share its memory with the fork server."""
@@ -304,8 +311,13 @@ def start_from(checkout: Path, inside: Sequence[str] = ()) -> Start:
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        environment = {**environment, **imports_from(checkout)}
-        return await command(arguments, environment, stderr, inside=inside)
+        return await trio.lowlevel.open_process(
+            [*inside, python_of(checkout), "-P", "-m", "runtime.node", *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            env={**environment, **imports_from(checkout)},
+        )
 
     return start
 

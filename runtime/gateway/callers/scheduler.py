@@ -218,7 +218,7 @@ class Scheduler:
         lock. Such requests get every other turn of their application, and are never rejected.
         """
         now = self._clock()
-        (app, database) = tenant
+        app, database = tenant
         if app != ANONYMOUS:
             if app != self._last:
                 self._last = app

@@ -39,5 +39,5 @@ class Shared(Generic[T]):
             return await self._make()
         finally:
             now = time.monotonic()
-            (least, most) = FRESH_S
+            least, most = FRESH_S
             self._fresh_until = now + min(most, max(least, REST * (now - began)))

@@ -57,7 +57,7 @@ class Stages:
 
     async def read(self, index: int) -> bytes:
         file = self._file
-        (begin, end) = self._offsets[index : index + 2]
+        begin, end = self._offsets[index : index + 2]
         assert file is not None
 
         def read() -> bytes:

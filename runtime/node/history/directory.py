@@ -241,7 +241,7 @@ class History:
         self, files: ReplicaFiles, generation: int, archived: int, through: int, idle_since: int
     ) -> list[Segment]:
         self.create()
-        (term, snapshot) = snapshot_end(files)
+        term, snapshot = snapshot_end(files)
         after = archived
         if after < snapshot and [e.term for e in _entries(files, snapshot, snapshot)] != [term]:
             # The leader sent this snapshot. Entries that it has replaced may still be in the log.

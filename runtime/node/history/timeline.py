@@ -280,7 +280,7 @@ class Timeline:
         position = origin.position
         whole = self if origin.history == self.history else Timeline(origin.history, self.segments)
         edges = whole._edges()
-        (generation, index) = position
+        generation, index = position
         if not edges:
             return Gap(f"there is no history with the position {position}")
         if (end := whole.end(generation)) is not None and index > end:

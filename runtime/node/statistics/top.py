@@ -56,7 +56,7 @@ class Top(Service):
         sums = _sums(responses.values())
         result: dict[str, Any] = {"databases": [], "statements": []}
         for key in highest(sums, given.sort, given.limit):
-            (app, name, statement_id) = key
+            app, name, statement_id = key
             tally = sums[key]
             row = {"app": app, "name": name}
             row |= {figure: getattr(tally, figure) for figure in operations.FIGURES}

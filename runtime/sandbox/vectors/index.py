@@ -168,7 +168,7 @@ def _shape(declared: str) -> tuple[Format, int]:
 def _check(value: Any, declared: str, doing: str) -> None:
     """Raise :class:`apsw.SQLError` unless a value is a vector that fits a column's type."""
     vector = Vector.of(value)
-    (kind, dimensions) = _shape(declared)
+    kind, dimensions = _shape(declared)
     if vector.dimensions != dimensions:
         detail = f"dimensions are different: {vector.dimensions} != {dimensions}"
     elif vector.format is not kind:

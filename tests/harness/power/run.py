@@ -263,7 +263,12 @@ class Run:
         finished = trio.Event()
 
         async def operate() -> None:
-            await finish()
+            try:
+                await finish()
+            except Unreachable:
+                # The cut cannot cancel a request that waits in a thread, so that request fails.
+                await trio.lowlevel.checkpoint_if_cancelled()
+                raise
             finished.set()
 
         nursery.start_soon(operate)

@@ -51,7 +51,7 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
 def all_pages(send: Callable[[dict[str, Any]], tuple[Any, str]], given: dict[str, Any]) -> Any:
     """Call ``send``, which returns a result and a cursor, until a listing is complete."""
     arguments = {name: value for name, value in given.items() if value is not None}
-    (result, cursor) = send(arguments)
+    result, cursor = send(arguments)
     limit = arguments.get("limit")
     while cursor and (limit is None or len(result) < int(limit)):
         left = {} if limit is None else {"limit": int(limit) - len(result)}

@@ -321,7 +321,7 @@ class Dropped(Service):
         name = given.into or given.name
         internal_of(given.app, name)
         notes = await self._chosen(given)
-        (end, complete) = newest(notes)
+        end, complete = newest(notes)
         note = latest(notes)
         if end is None or not (complete or given.force):
             forced = "; to take the newest copy that is left, force it" if end else ""
