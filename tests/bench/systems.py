@@ -12,7 +12,6 @@ import json
 import math
 import os
 import shutil
-import subprocess
 import sys
 import time
 from collections import Counter, defaultdict
@@ -28,7 +27,7 @@ import trio
 from attrs import Factory, define, field
 
 from runtime.cli.spawned.cluster import formed
-from runtime.cli.spawned.node import Start
+from runtime.cli.spawned.node import Start, command
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from tests.bench import postgres, traffic
 from tests.bench.baseline import CREATE
@@ -311,13 +310,9 @@ def start_from(checkout: Path, inside: Sequence[str] = ()) -> Start:
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        return await trio.lowlevel.open_process(
-            [*inside, python_of(checkout), "-P", "-m", "runtime.node", *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            env={**environment, **imports_from(checkout)},
-        )
+        environment = {**environment, **imports_from(checkout)}
+        python = python_of(checkout)
+        return await command(arguments, environment, stderr, inside=inside, python=python)
 
     return start
 

@@ -131,13 +131,8 @@ def previous_release(directory: Path) -> Start:
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        return await trio.lowlevel.open_process(
-            [directory / "bin" / "python", "-P", "-m", "runtime.node", *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            env={**environment, "PYTHONPATH": "", "TORPOR_RQLITED": str(find_binary().path)},
-        )
+        environment = {**environment, "PYTHONPATH": "", "TORPOR_RQLITED": str(find_binary().path)}
+        return await command(arguments, environment, stderr, python=directory / "bin" / "python")
 
     return start
 

@@ -235,10 +235,12 @@ async def command(
     stderr: int | None,
     *,
     inside: Sequence[str] = (),
+    python: str | Path = sys.executable,
 ) -> trio.Process:
-    """Start ``python -m runtime.node``. ``inside`` is a prefix that execs it, such as nsenter."""
+    """Start ``python -m runtime.node``. ``inside`` is a prefix that execs it, such as nsenter.
+    ``python`` may be the interpreter of an environment in which another release is installed."""
     return await trio.lowlevel.open_process(
-        [*inside, sys.executable, "-P", "-m", "runtime.node", *arguments],
+        [*inside, python, "-P", "-m", "runtime.node", *arguments],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=stderr,
