@@ -25,10 +25,12 @@ import-linter checks (``pyproject.toml``):
 - ``charts``: the declared state machines of a replica
 - ``wire``: messages, durable rows, and their encoding
 
-``recording``, the format of the flight recorder, stands above ``node``. ``workers`` has the inputs
-and effects that gateway workers exchange with the engine. Every handler gets a ``turn``, which is
-the context of one step. ``config`` has the engine's settings, ``limits`` its constants, ``ids`` its
-names, and ``timers`` its timers. ``invariants`` and ``deadlines`` check the state after a step.
+``recording``, the format of the flight recorder, is a layer above ``node``. ``workers`` has the
+inputs and effects that gateway workers exchange with the engine. Every handler gets a ``turn``,
+which is the context of one step. ``config`` has the engine's settings, ``limits`` its constants,
+``ids`` the names and ids of databases and members, and ``timers`` its timers. ``invariants`` and
+``deadlines`` check the state after a step. ``congestion`` has the rules for lag and for queues,
+which the runtime's processes apply too.
 
 A *record* is a database's entry in the directory: its members and its phase. Its members change it
 as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A

@@ -1,6 +1,6 @@
 """The protocol's bounds and timeouts, in one place so that they are checked against each other.
 
-Times are integer µs on the node's monotonic clock. Those that an operator sets are in
+Times are integer µs on the node's monotonic clock. The values that an operator can set are in
 :class:`protocol.config.Config`.
 """
 
@@ -16,26 +16,30 @@ NAME_LENGTH: Final = 63
 """The maximum number of characters in an application's or a database's name. It keeps the
 components of paths below NAME_MAX (255)."""
 NAMES_CACHED: Final = 10_000
-"""How many internal names are cached, so that they need not be validated again."""
+"""How many pairs of an application's and a database's name are cached with their internal name, so
+that they need not be validated again."""
 MEMBERS: Final = 9
 """The maximum number of members in the record of one database. More voters would only slow Raft
 down."""
 REPLICA_COUNTS: Final = (1, 3, 5)
-"""The numbers of replicas that users can choose. The engine runs any number up to ``MEMBERS``: a
-resize passes through the even ones, and earlier versions offered them."""
+"""The numbers of replicas that users can choose for a database. The engine itself supports any
+number up to ``MEMBERS``, because a resize passes through even numbers, and earlier releases offered
+those too."""
 WHY_REPLICA_COUNTS: Final = (
     "a database has 1, 3 or 5 replicas: an even number survives no more failures than the odd "
     "number below it, and more than 5 slow down every write"
 )
 MISMATCH_SHOWN: Final = 600 * SECOND
-"""How long the status names a node that could not join because of its version (P75)."""
+"""For how long the status reports a node that was rejected because its protocol version does not
+fit the cluster's (P75)."""
 KNOWN_NODES: Final = 250
 """The maximum number of nodes in one cluster."""
 RETIRED: Final = 250
 """How many nodes operators may retire in a cluster's life. The number is limited because every
 heartbeat names them all."""
 QUOTAS: Final = 30_000
-"""How many limits of applications a cluster may ever have. Like keys, they are never forgotten."""
+"""How many limits may ever be set for the applications of one cluster, counting each kind of limit
+of each application. Their entries are never deleted, so the number needs a bound."""
 KEY_NAME: Final = 63
 """The maximum number of characters in the name that an operator gives to a key."""
 BOOKMARKS: Final = 16
@@ -43,290 +47,368 @@ BOOKMARKS: Final = 16
 BOOKMARK_NAME: Final = 40
 """The maximum number of characters in the name of a bookmark."""
 KEYS_PAGE: Final = 100
-"""How many keys are sent in one message, or to a gateway worker at once."""
+"""How many API keys are sent at a time, in one message to another node or to a gateway worker."""
 PEER_BYTES: Final = 56
-"""The size of a peer id on the wire, which has 52 characters and their length."""
+"""The encoded size of a peer id in a message: 52 characters, and a few bytes for their length."""
 WAITERS: Final = 10_000
-"""How many requests may wait for one sleeping database. A worker sends one request for all its
-queries."""
+"""How many requests of gateway workers may wait for one database to be woken or created. A worker
+sends a single request for all its queries to that database."""
 MESSAGE_BYTES: Final = 60_000
 """The maximum size of an encoded message. It is below 64 KiB, which gossip carries well."""
 DETAIL: Final = 500
-"""The maximum number of characters of a cause or reason that is sent or shown."""
+"""The maximum number of characters in the text of an error or a reason that is sent or shown."""
 DECISIONS_KEPT: Final = 20
-"""How many of the last decisions are kept for each database, so that an operator can see why they
-were made."""
+"""How many of the engine's latest decisions about a database are kept in memory, with their
+reasons, so that an operator can inspect them."""
 
 # These constants concern creation, which must take under 10 s (R40), and repairs.
 OFFER_WINDOW: Final = 2 * SECOND
+"""How long a coordinator waits for other nodes to offer room for a new replica."""
 OFFER_GRACE: Final = 50 * MILLISECOND
+"""How long a creation that has enough offers still waits for better ones."""
 ABSENT_GRACE: Final = 500 * MILLISECOND
-"""How long a creation waits for a node that is down, before it proceeds without it (R44)."""
+"""How long a creation waits for the offer of a node that seems down, or is in a zone that has made
+no offer yet, before it goes on without that node (R44)."""
 ROOMLESS: Final = 60 * SECOND
-"""The pause before the next search, when no node had room for a replacement."""
+"""When no node has had room for a database's new replica, its leader's node waits this long before
+it requests offers again."""
 REPAIR_POLL: Final = 1 * SECOND
-"""The interval between scans for databases to repair, while there are some."""
+"""The interval at which a node looks for databases to repair or to rebalance, as long as the last
+search has found any."""
 REPAIR_SCAN: Final = 200
-"""How many hibernating databases one scan queues for a repair, or reports as missing."""
+"""The most hibernating databases that a node queues for a repair in one search. It also limits how
+many of its own missing replicas a node reports to the other members in one search."""
 SLEEPER_REPAIRS: Final = 8
 """How many hibernating databases one node repairs concurrently."""
 REBALANCE_GAP: Final = 2
+"""Replicas are moved between two nodes only if their replica counts differ by more than this."""
 REBALANCE_PERCENT: Final = 10
-"""The replica counts of two nodes may differ by ``REBALANCE_GAP``, or by this percentage of the
-higher count, before replicas are moved."""
+"""Hibernating replicas are moved between two nodes only if their replica counts also differ by more
+than this percentage of the higher count."""
 MOVE_WINDOW: Final = 5 * SECOND
-"""A request to move an awake replica expires unless its target is a candidate by then."""
+"""A request to move an awake replica to another node expires after this time, unless that node has
+become a candidate member of the database by then."""
 HANDOVER_WINDOW: Final = 2 * SECOND
-"""How long a leader waits for its open transactions, and then again for its successor's pre-vote.
-New requests wait meanwhile, so this time does not grow with the lag."""
+"""How long a leader that hands over waits for its open transactions to end, and then again for its
+successor's pre-vote. New requests are held meanwhile, so this timeout does not grow on a node that
+lags."""
 HANDOVER_POLL: Final = 25 * MILLISECOND
-"""The time between two steps of a handover."""
+"""The interval at which a node checks the progress of a handover of leadership."""
 HANDOVER_RETRY: Final = 500 * MILLISECOND
-"""After a cancelled handover, a stopping node serves the waiting requests for this long."""
+"""When a stopping node has had to cancel the handover of a database, it serves the waiting requests
+for this long before it tries again."""
 HANDOVERS_AT_ONCE: Final = 6
-"""A stopping node has at most this many successors elected at a time."""
+"""A stopping node hands over the leadership of at most this many databases at a time."""
 HANDOVER_FORCED_BACKOFF: Final = 40 * SECOND
-"""A leader that has to leave its database forces the handover once its backoff has grown to this
-time, which is at the third attempt."""
+"""A leader that is to be removed from its database backs off after each failed handover. Once that
+backoff has grown to this time, at the third attempt, the handover is *forced*: it goes on although
+a transaction is still open."""
 STOP_NOTICE: Final = 2500 * MILLISECOND
-"""The time within which a load balancer notices that a node is not ready."""
+"""If another node is up, a stopping node goes on serving for at least this long, so that a load
+balancer can notice that it is no longer ready."""
 STOP_FORCES: Final = 2 * HANDOVER_WINDOW
-"""A node that has been stopping for this long forces its further handovers."""
+"""Once a node has been stopping for this long, its further handovers go on even if a transaction is
+still open, which rolls that transaction back."""
 STOP_TRANSACTIONS: Final = 7 * SECOND
-"""A stopping node that has no successor waits this long for open transactions. Three attempts at a
-handover take as long."""
+"""A stopping node waits this long for open transactions in the databases that no other node can
+take over. Three attempts at a handover take about as long."""
 STOP_DEADLINE: Final = 9 * SECOND
-"""A stopping node gives up its remaining handovers after this time."""
+"""A stopping node exits after this time, even if it has not handed over all databases that it
+leads."""
 REPAIR_PACE: Final = 200 * MILLISECOND
 """The time between two removals of members from one awake database."""
 REPAIR_REPEAT: Final = 10 * SECOND
 """The backoff after a failed repair of one database. It doubles with each failure."""
 REPAIR_REPEAT_MAX: Final = 3600 * SECOND
+"""The longest backoff between two attempts to repair one database."""
 CANDIDATE_TIMEOUT: Final = 60 * SECOND
-"""A candidate that sends no join request for this long loses its place to another node."""
+"""If a node that was chosen as a database's new member sends no join request for this long, another
+node is chosen in its place."""
 OFFERED_SPACE: Final = 12 * SECOND
-"""How long a node keeps the disk space that it has offered for a replica, unless it is chosen."""
+"""How long a node reserves the disk space that it has offered for a new replica. If the node is
+chosen, the reservation lasts until the copy is complete."""
 STORE_CREATION_WINDOW: Final = 2 * SECOND
+"""The time that ``CREATION_DEADLINE`` must leave for a majority of the nodes to store a
+creation."""
 CREATION_DEADLINE: Final = 9 * SECOND
-"""The time allowed from the coordinator's first answer to the first record. It does not include the
-time to fetch an origin."""
+"""How long a coordinator may take to create a database, until it publishes the first record. The
+time in which the members fetch the database's initial contents does not count."""
 INQUIRIES: Final = 64
-"""How many lookups of unknown names may run concurrently for one application (R23)."""
+"""How many lookups of unknown database names at the other nodes may run concurrently for one
+application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
-"""The interval at which an unanswered lookup is resent."""
+"""The interval at which the lookup of an unknown database name is resent to the nodes that have not
+confirmed that it does not exist."""
 INQUIRY_GRACE: Final = 3 * SECOND
-"""How long a lookup waits for all nodes, before it finishes a creation that some have stored."""
+"""How long the lookup of a database name waits for all nodes to respond. If some have stored an
+interrupted creation of the name, the lookup then completes that creation."""
 REVOCATIONS: Final = 64
 """How many revocations of tokens may run concurrently for one application (P24)."""
 REVOCATION_REPEAT: Final = 250 * MILLISECOND
+"""The interval at which a revocation of tokens repeats its request."""
 REVOCATION_WINDOW: Final = 3 * SECOND
-"""How long each of a revocation's phases waits for responses."""
+"""How long each of the three phases of a revocation of tokens waits for the other nodes."""
 REQUEST_DEADLINE: Final = 10 * SECOND
-"""How long the clients of a creation wait."""
+"""How long a client's request waits for its database to be created, or for an unknown name to be
+looked up."""
 OFFER_LEASE: Final = 15 * SECOND
-"""The slot that an offer has reserved is released after this time, if no record has arrived."""
+"""A node that offers to host a new database reserves a slot of ``max_databases`` for it. The slot
+is released after this time, if the database's record has not arrived."""
 CREATION_ATTEMPTS: Final = 3
-"""How many attempts are made for an operator's creation while higher attempts hold the name
-(P10)."""
+"""How many attempts a node makes to create a database for an operator, if other nodes have promised
+the name to a competing attempt with a higher number (P10)."""
 CREATION_RETRY: Final = 500 * MILLISECOND
-"""The delay, after the others have responded, before syncing nodes get the request again (P10)."""
+"""If a creation has too few responses or offers while some nodes are still syncing, its next
+attempt follows after this delay (P10)."""
 REPROBE: Final = 50 * MILLISECOND
+"""The interval at which a node probes an rqlited again, while it waits for that process to serve or
+to apply a certain index."""
 
 CREATION_REPEAT: Final = 1 * SECOND
-"""The interval at which a node with an offer requests the record, and at which a coordinator
-repeats its request to fetch the origin."""
+"""The interval at which a node that has offered to host a new database requests its record. The
+coordinator repeats its request to fetch the origin at the same interval."""
 ORIGIN_DEADLINE: Final = 3600 * SECOND
-"""How long the members of a new database may take to fetch its origin."""
+"""How long the members of a new database may take to fetch its *origin*, which is the data with
+which a fork, an import or an undrop begins."""
 ORIGIN_RETRY: Final = 60 * SECOND
 """A member that has failed to fetch the origin of its generation tries again after this time."""
 COORDINATOR_TIMEOUT: Final = 3 * SECOND
-"""A requester that has received no record within this time tries the next coordinator."""
+"""If a node has requested the creation of a database, and gets no record within this time, it
+requests the creation again from the next coordinator."""
 
 # These constants concern heartbeats and the syncing of directories.
 HEALTH_MISSES: Final = 3
 """After this many missed heartbeats a node is down (R44, R45)."""
 PROBATION: Final = 6
-"""After a node has recovered, no replica moves to it for this many heartbeat intervals."""
+"""After an unhealthy node has recovered, no replica moves to it for this many heartbeat
+intervals."""
 HEADROOM: Final = 10
-"""A node takes a copy only if its stored bytes, divided by this number, stay free for growth, on
-top of the reserve. Otherwise the replicas of one full disk would fill the next disk."""
+"""A node keeps disk space free for the growth of its replicas, on top of the disk reserve: their
+bytes divided by this number. A new replica may not use that space. Otherwise the replicas that
+leave one full disk would fill the next."""
 TRAIL: Final = 16
-"""How many earlier processes a store remembers. A peer that has missed more processes compares only
-the counts of promises."""
+"""For how many of a node's earlier processes its store remembers the count of promises, by which
+peers detect a rollback. A peer that last saw a still older process compares its count with the
+store's current one instead."""
 LOST_PROMISES_BATCH: Final = 500
-"""The maximum number of incarnations in one request for lost promises."""
+"""The maximum number of databases in one request for the other members' promises, which a node
+sends after it has lost its store."""
 BUCKETS: Final = 256
-"""The number of leaves of the digest tree. The leaves are compared only if the roots differ."""
+"""The number of leaves in the Merkle tree of the directory. Two nodes compare their leaves only if
+their roots differ."""
 SYNC_PAGE: Final = 500
-"""How many records are listed in one page of anti-entropy."""
+"""How many records are listed in one message when two nodes compare their directories."""
 SYNC_BATCH: Final = 64
-"""How many records one request names. About as many usual records fit into the response, and the
-others are requested again."""
+"""How many records of the directory a node requests from a peer in one message. About as many
+records of the usual size fit into the response, and the others are requested again."""
 RECORDS_THAT_FIT: Final = 6
-"""So many records fit into one message, whatever their names and members are. Before protocol
-version 5 a request names no more, because its response has to be complete."""
+"""This many database records fit into one message, even with the longest names and the most
+members. Before protocol version 5 a node requests no more than this at a time, because the response
+then has to contain them all."""
 SYNC_BYTES: Final = MESSAGE_BYTES - 4_000
-"""The bytes of records, or of promises of names, with which a message is filled. The rest of the
-message has room for the incarnations of one batch."""
+"""The most bytes of records, or of promises of names, in one message that syncs the directory. The
+rest of the message is left for the ids of up to ``SYNC_BATCH`` incarnations."""
 SYNC_ROUND: Final = 500
-"""How many records, and how many promises of names, one round of anti-entropy covers."""
+"""Nodes sync their directories in rounds. One round covers about this many records, and this many
+promises of names."""
 FRAGMENTED_RUNS: Final = 32
-"""A syncing node defers the writes of a row of the causal context that has more runs than this."""
+"""A row of the causal context lists the creations that a node has seen as ranges of numbers. If a
+row has more ranges than this, a syncing node postpones writing it."""
 SYNC_TIMEOUT: Final = 5 * SECOND
+"""A request to sync the directory with a peer, or for lost promises, is repeated after this
+time."""
 WITNESS_WINDOW: Final = 5 * SECOND
-"""How long after its boot a node waits for absent peers before it starts replicas (P71). That is
-enough to connect to a peer that runs, and less than a client waits for a wake."""
+"""After its boot, a node waits at most this long for its peers to confirm that its store was not
+rolled back, before it starts replicas (P71). That is enough to connect to a peer that is running,
+and less than a client waits for a wake."""
 
 # These constants concern gray failures (P82).
 HEALTH_ROUND: Final = 1 * SECOND
 HEALTH_ROUND_PER_NODE: Final = 100 * MILLISECOND
-"""A node syncs its disk and reports to its peers at the longer of these two intervals."""
+"""In each *health round*, a node times a sync of its disk, and reports to its peers. A round takes
+this long for each node of the cluster, but at least ``HEALTH_ROUND``."""
 SILENT_ROUNDS: Final = 3.5
-"""A report is valid for so many rounds. Then its sender counts as unreachable."""
+"""A node whose last health report is this many rounds old counts as unreachable."""
 BLAMED_ROUNDS: Final = 4
-"""A link counts as broken after so many further rounds, because a node that returns does not
-connect to all its peers at once."""
+"""A node counts as degraded by a broken link once its peers have blamed it for this many health
+rounds in a row. The wait is needed because a node that returns does not connect to all its peers at
+once."""
 HUNG_SYNC: Final = 2500 * MILLISECOND
 SYNCS_KEPT: Final = 17
 SLOW_SYNC: Final = 100 * MILLISECOND
 SLOW_RATIO: Final = 5
-"""A disk hangs if one sync takes ``HUNG_SYNC``, and is slow if most of the last ``SYNCS_KEPT``
-take ``SLOW_SYNC``. It must also be ``SLOW_RATIO`` times as slow as those of a majority."""
+"""A disk counts as hung if one sync takes ``HUNG_SYNC``, and as slow if most of its last
+``SYNCS_KEPT`` syncs take ``SLOW_SYNC``. In both cases it must also be ``SLOW_RATIO`` times as slow
+as the disks of a majority of the nodes."""
 DEGRADED_HOLD: Final = 10 * SECOND
 DEGRADED_HOLD_MAX: Final = 320 * SECOND
-"""A node stays degraded for a time between these two after the cause has ended."""
+"""After the cause has ended, a node still counts as degraded for ``DEGRADED_HOLD``. That time
+doubles with each relapse, up to this maximum."""
 
 # These constants concern epochs.
 PROMISE_WINDOW: Final = 2 * SECOND
+"""How long a coordinator waits for a majority of the members to promise it an epoch."""
 PROMISE_DOUBLES: Final = 2
-"""How often ``PROMISE_WINDOW`` may double."""
+"""How many times ``PROMISE_WINDOW`` may double while live members keep responding too late."""
 
 # These constants concern Raft's elections.
 PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
-"""How long a candidate waits for responses, and a supporter for its candidate's next message."""
+"""How long a candidate waits for the responses to its pre-vote. A member that supports the
+candidate waits as long for its next message."""
 PRE_VOTE_ROUNDS: Final = 4
 """How many pre-votes a member holds in quick succession when it has lost its leader."""
 ELECTION_RETRY: Final = 1 * SECOND
-"""Further pre-votes, and any after a campaign, follow after once to twice this time."""
+"""After a failed campaign, or after ``PRE_VOTE_ROUNDS`` failed pre-votes, a member waits between
+once and twice this time before its next pre-vote."""
 CAMPAIGN_DELAY: Final = 1 * SECOND
-"""How long after its pre-vote a campaign may begin. A busy node needs a large part of this time to
-connect to its rqlited, and a campaign that misses it wastes the pre-vote."""
+"""A candidate must begin its Raft election (its *campaign*) within this time of winning the
+pre-vote, or the pre-vote is wasted. A busy node needs a large part of the time to connect to its
+rqlited."""
 CAMPAIGN_TIMEOUT: Final = 2 * SECOND
-"""How long a campaign may take. It needs several round trips, and about eight flushes in a row."""
+"""How long a candidate's Raft election may take. It needs several round trips, and about eight disk
+flushes in a row."""
 CAMPAIGN_NOTICE: Final = PRE_VOTE_WINDOW // 3
 """At this interval a candidate notifies the members that its campaign goes on."""
 CAMPAIGN_CHECK: Final = PRE_VOTE_WINDOW // 2
 """A candidate that has not won after this time checks whether its supporters have voted."""
 ELECTION_DOUBLINGS: Final = 3
-"""How often the timeouts of an election may double, for failures and for lag together."""
+"""How many times the timeouts of an election may double. The limit covers both their growth after
+failed attempts and their growth on a node that lags."""
 ELECTIONS_AT_ONCE: Final = 8
-"""A node that lags is the candidate of at most this many failovers at a time. Each spends most of
-its time waiting for the check of the old leader."""
+"""A node that lags runs as the candidate in at most this many failovers at a time. Each of them
+spends most of its time waiting for the check of the old leader."""
 RAFT_PORT_TIMEOUT: Final = 1 * SECOND
 """A member that takes longer to respond at its Raft port counts as unreachable."""
 YIELDED_ROUNDS: Final = 8
-"""How many rounds a member that should not lead leaves to the others. They take about 7 s."""
+"""A member on a node that should not lead, such as an unhealthy or stopping one, skips this many of
+its pre-votes so that another member can win. That takes about 7 s."""
 UNANSWERED_ROUNDS: Final = 5
-"""After this many pre-votes in a row without a majority of responses, a candidate turns to the
-members' Raft ports. They take about 4 s."""
+"""If no majority has responded to this many pre-votes in a row, which takes about 4 s, the
+candidate contacts the members' rqlited directly at their Raft ports."""
 CHECK_LASTS: Final = 500 * MILLISECOND
-"""For each step of a node's lag, one check stands for all leaders on a node for this long."""
+"""Once a node that lags has checked one Raft leader, it skips the checks of all leaders on the same
+machine for a while. That pause is this long for each ``LAG_STEP`` of its lag."""
 
 # These constants concern pauses (P81) and leases (P80).
 PAUSE_RETRY: Final = 1 * SECOND
-"""A pause that was not possible is tried again after this time."""
+"""If an unused rqlited cannot be paused yet, its node tries again after this time."""
 RECHECK_INTERVAL: Final = 30 * MILLISECOND
-"""The time between the checks of two databases' followers, when their node has come back."""
+"""When a node has come back, the leaders check their followers on that node again. The checks of
+two databases are this far apart, so that they do not all run at once."""
 LEASE_PROMISE: Final = 400 * MILLISECOND
-"""A member that vouches for its leader supports no other candidate for this long."""
+"""A member that grants its leader a read lease promises to support no other candidate for this
+long."""
 READ_LEASE: Final = 350 * MILLISECOND
-"""Default reads rely on that for this long. The rest of the promise covers clocks that run at
-different speeds."""
+"""For how long a leader serves default reads under a lease, counted from its request for that
+lease. It is shorter than ``LEASE_PROMISE``, to allow for clocks that run at different speeds."""
 LEASE_SHARED: Final = 10 * MILLISECOND
-"""A node sends another one at most one request for a lease within this time."""
+"""A node sends each other node at most one request for a read lease within this time, because one
+request covers all databases that it leads."""
 SUPPORT_USABLE: Final = (PRE_VOTE_WINDOW << ELECTION_DOUBLINGS) + CAMPAIGN_DELAY
-"""No campaign begins later than this after the request for its pre-vote. The setting
-``leader_timeout`` is added to this time and the next, since a pre-vote may include a check."""
+"""A candidate may begin its campaign at most this long after it has requested the pre-vote. The
+setting ``leader_timeout`` is added to this time and to ``SUPPORT_BINDS``, because a pre-vote may
+include a check of the old leader."""
 SUPPORT_BINDS: Final = SUPPORT_USABLE + CAMPAIGN_TIMEOUT
-"""A member that has supported a candidate vouches for no other node for this long."""
+"""After a member has supported a candidate in a pre-vote, it grants no other node a read lease for
+this long, because that candidate may still be elected."""
 LEADERS_PAGE: Final = 400
-"""How many databases one message about leases or leaders names."""
+"""The maximum number of databases in one ``LeaseResponse`` or ``Following`` message."""
 
 # These constants concern reads of sleeping databases.
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
-"""How long a current read waits for the members before it wakes the database (P35). They usually
-respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
+"""Before a hibernating database is read, its members must confirm that it still hibernates (P35).
+If too few have responded after this time, the request is repeated. They usually respond within 2
+ms. If not, the nodes are busy, and a wake would take much longer."""
 CURRENT_LONGEST: Final = 10 * SECOND
-"""How long it waits on a crowded node, where that wake could evict another database."""
+"""The longest that a read of a hibernating database waits for live members to confirm that it still
+hibernates. After that, the read wakes the database."""
 
 # These constants concern hibernation, drops and reconfigurations.
 DRAIN_WINDOW: Final = 10 * SECOND
+"""How long a member that has closed its gate for a hibernation waits for its queries to end."""
 VOTE_WINDOW: Final = DRAIN_WINDOW + 2 * SECOND
+"""How long the coordinator of a hibernation waits for the votes, and a voter for the commit."""
 SEAL_WINDOW: Final = 2 * SECOND
-"""The time allowed for the leader's strong read, if it is requested late in the vote."""
+"""If the votes for a hibernation suffice only at the end of ``VOTE_WINDOW``, the leader gets this
+much more time for the strong read that precedes the commit."""
 COMPARE_WINDOW: Final = 9 * SECOND
-"""The time allowed for all members to compute their digests."""
+"""How long the coordinator of a hibernation waits for the digests of all replicas."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
+"""The time allowed for the snapshot before a hibernation, plus a part that grows with the size."""
 SLOWEST_COPY: Final = 20
 """The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a snapshot
 grows with the size of the database at this rate."""
 BYTES_PER_TIMEOUT: Final = 8 << 20
-"""The grace period of a database is one hibernation timeout for each so many bytes. With the
-default timeout, the wakes of a database then write at most 140 KB/s to each member's disk."""
+"""The wake of a large database costs more, so it stays awake longer: for one further hibernation
+timeout for each so many bytes. That time is its *grace period*. With the default timeout, the wakes
+of a database then write at most 140 KB/s to each member's disk."""
 LONGEST_IDLE_GRACE: Final = 7 * 24 * 3600 * SECOND
-"""An unused database of any size hibernates in the end, because only then are old rows removed from
-its Raft log."""
+"""The upper limit of the extra time for which a large database stays awake while unused. Every
+database has to hibernate eventually, because only then are deleted rows removed from its Raft
+log."""
 MOST_TIMEOUTS: Final = 30
-"""The number of hibernation timeouts for which a paused database stays awake on a node that
-lags."""
+"""On a node that lags, the hibernation timeout of a paused database is multiplied by this number,
+because a hibernation would take CPU time, and the pause takes none."""
 PROBE_RETRY: Final = 1 * SECOND
+"""The interval between a replica's idle checks after a probe has failed, or while the database has
+been requested to hibernate early."""
 STOP_MARGIN: Final = 2 * SECOND
-"""This margin is added to the stop timeout. A member that has not reported by then counts as not
-stopped."""
+"""The coordinator of a hibernation waits this much longer for a member's report than its snapshot
+and its stop may take. A member that has not reported by then counts as not stopped."""
 DROP_REPEAT: Final = 500 * MILLISECOND
 DROP_DEADLINE: Final = 10 * SECOND
-"""How long an operator's drop is retried, every ``DROP_REPEAT``."""
+"""For how long a node repeats an operator's request to drop a database, every ``DROP_REPEAT``."""
 DROP_FRESH: Final = 3 * SECOND
-"""A member begins a drop only if the operator was still waiting at most this long ago."""
+"""A member begins a drop only if it has confirmed within this time that the operator is still
+waiting, so that a delayed request cannot drop a database later."""
 DROP_STALE: Final = 4 * SECOND
-"""A request to drop that is older than this is rejected, because its sender may have given up."""
+"""An operator's request to drop a database is rejected if it reaches the engine more than this long
+after it was sent, because the operator may have given up."""
 HISTORY_GRACE: Final = 3600 * SECOND
-"""For this long after an application's size limit has changed, the limit does not apply to its
-histories."""
+"""For this long after an application's size limit has changed, no history of its dropped databases
+is deleted because of that limit, in case the new value was a typing error."""
 DROP_TRIES: Final = 6
-"""How many requests are sent to one member before the next member is tried."""
+"""How many times an operator's drop or restore is sent to one member of the database, before the
+next member is tried."""
 RECONFIGURE_REPEAT: Final = 250 * MILLISECOND
+"""The interval at which the coordinator of a reconfiguration repeats its requests."""
 RECONFIGURE_WINDOW: Final = 5 * SECOND
 """A stage of a reconfiguration fails if this time passes without a member reporting that it is at
 work."""
 RECONFIGURE_RETRIES: Final = 2
-"""How many further epochs one coordinator tries."""
+"""How many times the coordinator of a reconfiguration retries with a higher epoch, after a member
+has rejected its epoch."""
 RESTORE_DEADLINE: Final = 20 * SECOND
 """How long an operator's restore or recovery is retried while no member works on it."""
 RESTORE_KEY: Final = 256
 """The maximum number of characters in a restore's idempotency key."""
 RECEIPTS: Final = 8
-"""A record remembers the idempotency keys of this many restores."""
+"""A database's record keeps the idempotency keys and results of its last so many restores."""
 RECOVERY_GAP: Final = 1000
-"""A recovery raises the generation by this much, like etcd's ``--bump-revision`` (P68)."""
+"""A recovery without a majority raises the database's generation number by this much, because the
+lost members may have used the next numbers. etcd's ``--bump-revision`` is similar (P68)."""
 LEASE: Final = 2 * SECOND
-"""How long a drop waits until a leader that has missed it serves no more reads. That is longer than
-any promise (P80)."""
+"""If a member has not confirmed that it has stopped, a drop or a reconfiguration waits this long
+before it takes effect. That member may still lead, and its read lease must expire first. The time
+is longer than ``LEASE_PROMISE`` (P80)."""
 ORPHAN_GRACE: Final = 1800 * SECOND
-"""Data that belongs to no replica is checked again after this time, before it is given up."""
+"""A directory on this node's disk that belongs to none of its replicas is removed only if a scan
+still finds it this long after it was first noticed."""
 KILL_GRACE: Final = 500 * MILLISECOND
-"""The time from SIGTERM to SIGKILL once a client waits for the next start."""
+"""How long a stopping rqlited has before SIGKILL, once a client or an operator waits for its
+exit."""
 
 DOUBT: Final = 5 * SECOND
-"""The timeout of a member that has stopped for a sleep, but knows no record of it. This long after
-the stops should be over, the member queries the other members. After the same time again, it
-starts."""
+"""A member may stop for a hibernation that is then never written to the database's record. It
+queries the other members this long after all stops should have ended. If they know no such record
+either, it starts again after the same time."""
 
 # These constants concern wakes, which must take under 8 s (R43), and the admission of starts.
 WAKE_DEADLINE: Final = 8 * SECOND
+"""The default for how long a wake may go without progress before its clients get an error."""
 MAX_TIMEOUT_DOUBLINGS: Final = 10
-"""How often the timeout of a hanging start may double. With the default settings, it can grow to
-over two hours."""
+"""The time allowed for an rqlited's start doubles after each start that has timed out, at most this
+many times. With the default settings, it can grow to over two hours."""
 QUORUM_POLL: Final = 2 * SECOND
 """After this time, a waking member without a quorum requests the status of the other members,
 because they may be asleep."""
@@ -334,127 +416,154 @@ LEADER_RETRY: Final = 11 * SECOND
 """A Raft leader retries a member that was down at least this often. In hashicorp/raft, the interval
 doubles up to 10.24 s."""
 WAKE_REPEAT: Final = 2 * SECOND
-"""A non-member repeats its wake intent this often, so that a lost one does not cost the
-deadline."""
+"""A node that wakes a database of which it has no replica repeats its wake intent at this interval,
+so that one lost message does not make the wake time out."""
 RANK_DELAY: Final = 1 * SECOND
-"""How much longer each further member waits for those with lower peer ids to write that the
-database is awake (P2)."""
+"""When any member could coordinate an operation, such as recording a wake, the members try in the
+order of their peer ids. Each waits this much longer than the one before it (P2)."""
 START_SHARE: Final = 2 * SECOND
-"""How long a start holds its admission slot. It may need members whose starts are queued on other
-nodes, so it must not hold the slot until it is ready."""
+"""A starting rqlited counts against the limit of concurrent starts for at most this long. It cannot
+count until it is ready, because it may need other members whose starts are still queued on their
+nodes."""
 FOLLOWED_STARTS: Final = 3
-"""A node runs up to this many times ``Config.starts`` of the starts that other nodes have admitted,
-because each member of a database admits its own clients."""
+"""A node may run this many times ``Config.starts`` concurrent starts, including those that other
+nodes have admitted. It needs that margin because each member of a database admits wakes for its own
+clients."""
 BURST: Final = 3 * SECOND
-"""A queue is *standing* while its oldest request has waited this long. Many clients never retry, so
-a burst must be served, and only its duration tells it from an overload (CoDel, RFC 8289)."""
+"""A queue is *standing* once it has kept requests waiting for this long. Until then it holds a
+burst, which is served completely (:func:`protocol.congestion.is_standing`)."""
 STANDING_LENGTH: Final = 3
-"""A shorter queue of starts is never standing, because on a slow machine a single wake with its
-eviction outlasts a burst."""
+"""A queue with fewer requests is never standing, because on a slow machine a single wake with its
+eviction takes longer than ``BURST``."""
 STANDING_WAIT: Final = 4 * SECOND
-"""How long a request that finds a standing queue waits for CPU time."""
+"""A request that finds a standing queue, which shows an overload, waits at most this long for its
+wake or creation to begin. Then it is rejected as ``busy``."""
 KEPT_PART: Final = 10
-"""One in this many slots for awake databases is reserved for other applications."""
+"""One application cannot take all slots of ``max_databases``: up to one slot in this many is
+reserved for the databases of other applications."""
 GRACE_PART: Final = 2
-"""At most one in this many slots is kept for a database because of its grace period."""
+"""When a full node chooses a database to hibernate, large ones are spared during their grace period
+(``BYTES_PER_TIMEOUT``). At most one slot of ``max_databases`` in this many is protected in that
+way."""
 SPARE_PART: Final = 20
-"""One in this many slots is kept free, so that a wake need not wait for a hibernation."""
+"""One slot of ``max_databases`` in this many is kept free as a *spare*, so that a wake need not
+wait for another database to hibernate."""
 SPARE_IDLE: Final = 10 * SECOND
-"""A database that was used within this time is not put to sleep only to keep a slot free."""
+"""A database hibernates early to free a spare slot only if it has been unused for this long."""
 SPARE_POLL: Final = 500 * MILLISECOND
-"""The interval at which a node looks for such databases, while too few slots are free."""
+"""While a node has too few spare slots, it looks at this interval for unused databases that could
+hibernate."""
 SLOT_MEMORY: Final = 10 << 20
-"""The bytes of memory that a slot takes while it is in use, for rqlited and a share of the
-sandboxes. Only advice to operators uses this figure."""
+"""The estimated bytes of memory that one awake database takes, for its rqlited and its share of the
+sandboxes. Only the advice to operators uses this figure."""
 ROOM_POLL: Final = 250 * MILLISECOND
-"""The interval at which queued starts are reconsidered."""
+"""The interval at which a node checks again whether its queued starts and requests can be
+admitted."""
 ROOM_DEADLINE: Final = 30 * SECOND - WAKE_DEADLINE
-"""How long a request waits for admission: its timeout, less the time for a wake.
-Otherwise a long queue would only wake databases whose clients have just left."""
+"""How long a request may wait for its wake or creation to be admitted: a query's timeout of 30 s,
+less the time for the wake. With a longer wait, a long queue would only wake databases whose clients
+have just left."""
 ROOM_WAITING: Final = 64
-"""How many requests may wait for admission. Further requests are rejected at once."""
+"""How many requests may wait on one node for their wakes or creations to be admitted. Further
+requests are rejected at once, unless their application has none in the queue."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database that was used within this time is not put to sleep to make room for another one."""
 SLEEP_REQUEST_TTL: Final = 3 * SECOND
-"""How long a request to sleep early is valid. Then another database is chosen."""
+"""When a full node requests an idle database to hibernate early, the request is valid for this
+long. If the database is still awake then, the node chooses another one."""
 SLEEP_ORDER: Final = 8 * SECOND
-"""How long an operator's request to sleep is valid. An attempt takes up to two seconds, and the
-first one can fail, for example on an epoch that a restarted member has fenced."""
+"""For how long a database keeps trying to hibernate after an operator has requested that. An
+attempt takes up to two seconds, and the first one can fail, for example on an epoch that a
+restarted member has fenced."""
 LAG_STEP: Final = 8 * MILLISECOND
-"""For each such time by which a node handles its deadlines late on average, it halves its
-concurrent starts, and adds their usual length to its timeouts."""
+"""A node's *lag* is the average delay with which it handles its timers. For each such step of lag,
+the node halves its number of concurrent starts, and lengthens its timeouts by their usual
+length."""
 LAG_HALF_LIFE: Final = 1 * SECOND
-"""That average is halved for each such time without a deadline."""
+"""The lag of a process is halved for each such time in which it has measured no delay."""
 LAG: Final = 25 * MILLISECOND
-"""A node that handles its deadlines this late on average is overloaded, if work waits."""
+"""A node counts as overloaded if it handles its timers this late on average, while it has work
+waiting."""
 COOLDOWN_LAGS: Final = 200
-"""A start keeps its slot after its end, for this many times the amount by which the lag exceeds
-``LAG``."""
+"""On a node whose lag exceeds ``LAG``, a finished start still counts against the limit of
+concurrent starts for a while. That time is the excess lag multiplied by this factor."""
 LAG_INTERVAL: Final = 100 * MILLISECOND
-"""The time between two deadlines that measure the lag, while many databases are in use."""
+"""While queries arrive, the engine sets a timer of this length only to measure how late it
+expires."""
 LAG_OF: Final = 16
-"""The average delay is taken over about this many deadlines."""
+"""The engine's lag is a moving average of the delays of about this many timers."""
 LAG_COUNTED: Final = 120 * MILLISECOND
-"""The upper limit of that average. A first delay counts for at most this much too, so that one
-pause of the machine does not look like an overload."""
+"""The upper limit of the engine's lag, which is the average delay of its deadlines."""
 MOST_STRETCH: Final = 1 + LAG_COUNTED // LAG_STEP
 """A node that lags waits up to this many times as long before it suspects a failure."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
+"""The delay before an rqlited is started again after a failed start. It doubles with each failure,
+up to ``RESTART_BACKOFF_MAX``."""
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 MIN_HEALTHY_UPTIME: Final = 5 * SECOND
-"""If an rqlited dies before this age, its start counts as failed for the backoff."""
+"""If an rqlited dies sooner than this after it became ready, that counts as a failed start, and
+lengthens the backoff before the next start."""
 
 # These constants concern the rebuilding of a replica, uploads and evictions.
 REBUILD_REPEAT: Final = 500 * MILLISECOND
-"""The backoff between join requests. It doubles each time."""
+"""The first pause between the join requests of a member that needs a copy of the data. It doubles
+with each request, up to ``REBUILD_REPEAT_MAX``."""
 REBUILD_REPEAT_MAX: Final = 10 * SECOND
 REBUILD_WINDOW: Final = 10 * SECOND
-"""The time allowed from a join request to its join order. It covers an epoch, the members'
-responses and Raft's reconfiguration."""
+"""How long the leader's node may take from a member's join request to the order to join. In that
+time it has to obtain an epoch, change Raft's configuration, and have the members store their new
+list."""
 JOIN_LEASE: Final = 15 * SECOND
-"""A member joins within this time of its order, or gives up. Only then may the next member join
-(P52)."""
+"""A member must join the Raft group within this time of the leader's order, or give up. The next
+member may join only when the previous one has joined, or this time is over (P52)."""
 COPY_WINDOW: Final = 600 * SECOND
-"""How long a new replica may make no progress. Then it starts again, from what it has received."""
+"""If a new replica makes no progress in copying the database for this long, its rqlited is
+restarted, and continues from what it has received."""
 COPY_HOLD: Final = 30 * SECOND
 """How long a database stays awake for a replica that is catching up. The time begins again whenever
 the replica makes progress. Otherwise a database that is only used for moments would stay
 under-replicated."""
 SET_ASIDE_PAUSE: Final = 3600 * SECOND
-"""The pause before a rebuild, after a replica has diverged twice in a row (P38). Otherwise a
-machine with bad memory would rebuild for ever."""
+"""If a member's replica has differed from the others twice in a row, the member waits this long
+before it requests another copy (P38). Otherwise a machine with faulty memory would rebuild its
+replica for ever."""
 BOUNDLESS: Final = 1 << 62
-"""This number stands for the free bytes of a disk that has not been measured yet."""
+"""A number that stands for "no limit", such as for the free bytes of a disk that has not been
+measured yet."""
 DAMAGED: Final = 5
-"""After this many crashes in a row, the last one before it was ready, a replica counts as
-damaged."""
+"""A replica counts as damaged once its rqlited has crashed this many times in a row, if the last
+crash came before it was ready."""
 REBUILD_TRIES: Final = 3
-"""After this many failed join requests, a member whose data seemed damaged tries to start again."""
+"""A member whose data seemed damaged requests a new copy. After this many join requests without
+success, it tries to start on its own data again."""
 REBUILD_UNANSWERED: Final = 5
-"""After this many failed join requests, a member starts alone on its incomplete data. The requests
-must take longer than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
+"""After this many join requests without a response, a member with an incomplete copy starts without
+the leader's order, because the others may need its vote to elect a leader. The requests must
+together take longer than ``REBUILD_WINDOW``, or a slow leader's order would always come too
+late."""
 REBUILDS: Final = 2
-"""How many replicas may catch up concurrently on one node."""
+"""How many replicas on one node may be copying their data from other members at a time."""
 UPLOAD_RANK_DELAY: Final = 10 * SECOND
-"""How long a member waits for the upload of each live member that ranks before it."""
+"""The members of a database take turns to upload its history to the bucket. Each waits this long
+for every live member before it, so that usually only the first one uploads."""
 UPLOAD_BACKOFF: Final = 1 * SECOND
 UPLOAD_BACKOFF_MAX: Final = 60 * SECOND
 """The pause after a failed upload begins at ``UPLOAD_BACKOFF``, and doubles up to this maximum."""
 EVICT_PAUSE: Final = 100 * MILLISECOND
-"""The minimum time between the beginnings of two evictions on one node."""
+"""A node begins to evict at most one database to the bucket within this time."""
 
 
 def doubled(pause: int, longest: int, times: int = 1) -> int:
-    """Return a backoff's pause after it has doubled so many times, but at most ``longest``."""
+    """Return ``pause`` after it has doubled ``times`` times, but at most ``longest``."""
     return min(pause << min(times, 16), longest)
 
 
 assert OFFER_WINDOW + STORE_CREATION_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
 assert (3 * KNOWN_NODES + RETIRED) * PEER_BYTES < MESSAGE_BYTES - 3_000, (
-    "a heartbeat names known, reachable, joining, retired"
+    "a heartbeat must have room for the known, reachable, joining and retired nodes"
 )
 assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
-    "an answer to a creation names them, with their stores"
+    "a response to a creation must have room for all known nodes, with their store ids"
 )
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
@@ -466,10 +575,10 @@ assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW
-assert COMPARE_WINDOW < VOTE_WINDOW, "a vote is void after that"
+assert COMPARE_WINDOW < VOTE_WINDOW, "the digests must arrive before the votes are void"
 assert QUORUM_POLL < WAKE_DEADLINE
 assert RESTART_BACKOFF < RESTART_BACKOFF_MAX
 assert PROMISE_WINDOW << PROMISE_DOUBLES < REBUILD_WINDOW < JOIN_LEASE < COPY_HOLD < COPY_WINDOW
-assert LEASE < DROP_TRIES * DROP_REPEAT < DROP_DEADLINE / 2, "a second member can be asked"
+assert LEASE < DROP_TRIES * DROP_REPEAT < DROP_DEADLINE / 2, "a drop must reach a second member"
 assert BUCKETS <= 256, "a leaf's number is one byte on the wire"
 assert 2 * NAME_LENGTH * 2 + 1 < 255, "an internal name, underscores doubled, is one path component"

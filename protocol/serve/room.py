@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from protocol import limits
+from protocol import congestion, limits
 from protocol.effects import ExtendWake
 from protocol.ids import derived
 from protocol.local import overload
@@ -21,16 +21,18 @@ from protocol.wire.messages import Shortage
 
 
 def _is_full(waiting: Sequence[str], app: str) -> bool:
-    """Return whether the queue has no place for ``app``. ``waiting`` lists the application of each
-    entry. The queue has as many places again for applications that have no entry yet."""
+    """Return whether the queue is too long to take a request of ``app``. ``waiting`` lists the
+    application of each queued request. The limit is twice as high for an application that has none
+    queued yet."""
     return len(waiting) >= limits.ROOM_WAITING * (1 if app in waiting else 2)
 
 
 def earlier_shortage(
     state: NodeState, app: str, requests: Sequence[int]
 ) -> tuple[Shortage, str] | None:
-    """Return what earlier requests of this application wait for, or None. New requests do not
-    overtake them, because they would take every slot that becomes free between two polls."""
+    """Return the shortage for which earlier requests of ``app`` are queued, so that the new
+    ``requests`` queue behind them. Return None if there are none, or ``requests`` have waited
+    already. New requests would otherwise take every slot that becomes free between two polls."""
     earlier = _queued(state, app)
     if earlier and state.room_waits.keys().isdisjoint(requests):
         return earlier[-1].shortage, earlier[-1].detail
@@ -42,8 +44,8 @@ def _queued(state: NodeState, app: str) -> list[RoomWait]:
 
 
 def _new_entry(turn: Turn, app: str, name: str, shortage: Shortage) -> RoomWait:
-    """Decide until when a new request waits. In an overload, a long wait would make every response
-    late without serving more of them."""
+    """Return the queue entry of a new request, with its deadline. The deadline is shorter in an
+    overload, where a long wait would make every response late without serving more of them."""
     longest = turn.state.config.room_deadline
     if _is_standing(turn, app) and (shortage == "busy" or turn.state.lag >= limits.LAG):
         deadline = turn.now + min(longest, limits.STANDING_WAIT)
@@ -52,19 +54,19 @@ def _new_entry(turn: Turn, app: str, name: str, shortage: Shortage) -> RoomWait:
 
 
 def _is_standing(turn: Turn, app: str) -> bool:
-    """Return whether this application's queue shows an overload. As in CoDel, the verdict holds
-    until the queue has drained. Otherwise an overload would pass for a new burst whenever the
-    oldest request had left, and the backlog of that burst would outlast the load."""
+    """Return whether this application's queue shows an overload, and not just a burst."""
     queued = _queued(turn.state, app)
-    return len(queued) >= limits.STANDING_LENGTH and any(
-        wait.in_overload or turn.now >= wait.since + limits.BURST for wait in queued
-    )
+    waited = max((turn.now - wait.since for wait in queued), default=0)
+    was_standing = any(wait.in_overload for wait in queued)
+    return congestion.is_standing(len(queued), waited, was_standing=was_standing)
 
 
 def reject(turn: Turn, request: int, entry: RoomWait) -> None:
-    """Answer a request that has :func:`expired`. In an overload the cause is CPU time even on a
-    full node, whose evictions are too slow. A worker would take ``max-databases`` at such an early
-    time for the timeout of another query, and request the slot again."""
+    """Answer a request that has :func:`expired` with the shortage for which it waited.
+
+    In an overload the error is always ``busy``, since even a full node then only lacks the CPU time
+    to evict. A worker would take such an early ``max-databases`` for the timeout of another query,
+    and request the slot again."""
     if entry.in_overload:
         turn.answer(request, "busy", overload.CROWDED)
     else:
@@ -112,7 +114,8 @@ def wait(
 
 
 def poll_now(turn: Turn) -> None:
-    """Let the next request proceed without delay, because there may be room for it now."""
+    """Retry the queued requests at once instead of at the next poll, because there may be room for
+    one now."""
     if turn.state.timers.is_set("slot", ""):
         turn.after("slot", "", 0)
 
@@ -124,8 +127,9 @@ def take_waiters(turn: Turn, replica: Replica, error: tuple[Shortage, str]) -> N
 
 
 def expired(turn: Turn, wait: RoomWait) -> bool:
-    """Return whether a request that gets no slot now is rejected. Waiting is useless if databases
-    that never hibernate have all slots (R4)."""
+    """Return whether a request should be rejected instead of waiting longer. That is so after its
+    deadline, or if databases that never hibernate have all slots, so that none will become free
+    (R4)."""
     state = turn.state
     if turn.now >= wait.deadline:
         return True
@@ -134,8 +138,8 @@ def expired(turn: Turn, wait: RoomWait) -> bool:
 
 
 def queue(state: NodeState) -> list[tuple[int, RoomWait]]:
-    """Return the queued requests in order of arrival, beginning with the application that has the
-    fewest."""
+    """Return the queued requests in the order in which they are retried. Those of applications with
+    fewer queued requests come first, and otherwise those that arrived earlier."""
     queued = [(request, wait) for request, wait in state.room_waits.items() if wait.queued]
     of_app = Counter(wait.app for _, wait in queued)
     return sorted(queued, key=lambda entry: (of_app[entry[1].app], entry[1].since, entry[0]))

@@ -1,71 +1,85 @@
-"""Measures how slow a worker and its node are, as the time of a round trip on their channel.
+"""Measures the lag of a gateway worker and its node, as the time of a round trip on their channel.
 
 Both event loops take part in that round trip, and neither a disk nor another machine does. So the
-*lag* grows only when one of the two is short of CPU time. It is measured only while a request
-waits, so a worker that keeps up sends nothing (``specs/design/overload.md#lag``).
+lag grows only when one of the two is short of CPU time. It is measured only while a request waits,
+so a worker that keeps up sends nothing. :mod:`protocol.congestion` has the arithmetic.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import Final
 
-from protocol import limits
+from protocol import congestion
+from protocol.limits import MILLISECOND, SECOND
 from runtime.common.channel.frames import Echo
 
-MOST_S: Final = 0.3
-"""A round trip counts for at most this much, so that every timeout expires in the end."""
 ROUND_TRIPS: Final = 50
-"""A request that only waits for CPU time takes up to this many times the lag."""
-_HALF_LIFE_S: Final = limits.LAG_HALF_LIFE / limits.SECOND
-_INTERVAL_S: Final = 0.02
+"""A request that is delayed only by a shortage of CPU time is assumed to take at most this many
+times the lag."""
+_MOST: Final = 300 * MILLISECOND
+"""The lag is capped at this many microseconds, so that every timeout that grows with the lag still
+expires eventually."""
+_INTERVAL: Final = 20 * MILLISECOND
 """The least time from the end of one round trip to the beginning of the next."""
 _SAMPLES: Final = 4
 """The lag is the average of about this many round trips."""
 
 
 class Lag:
-    """``send`` queues a frame for the node, and ``clock`` returns monotonic seconds."""
+    """Measures the lag of one gateway worker, which is the average time in which its node returns
+    an ``Echo`` frame. ``send`` queues a frame for the node, and ``clock`` returns monotonic
+    seconds."""
 
     def __init__(self, send: Callable[[Echo], None], clock: Callable[[], float]) -> None:
         self._send = send
         self.clock = clock
-        self._average = 0.0
-        self._returned_at = -math.inf
-        self._sent_at: float | None = None
+        self._average = 0
+        self._returned_at = -_INTERVAL
+        self._sent_at: int | None = None
+        """When the outstanding ``Echo`` was sent, or None if there is none. Like ``_average`` and
+        ``_returned_at``, it is in microseconds."""
+
+    def _now(self) -> int:
+        return round(self.clock() * SECOND)
+
+    @property
+    def microseconds(self) -> int:
+        """The current lag in microseconds. It decays towards 0 while no round trip is being
+        measured."""
+        if self._sent_at is None:
+            return congestion.faded(self._average, self._now() - self._returned_at)
+        # If the outstanding round trip has already taken longer than the average, count it now.
+        # Waiting for its end would slow down a burst of requests too late.
+        return max(self._average, self._with_sample(self._now() - self._sent_at))
 
     @property
     def seconds(self) -> float:
-        """The current estimate. It fades while nothing is measured."""
-        return self._estimate(self.clock())
+        return self.microseconds / SECOND
 
-    def _estimate(self, now: float) -> float:
-        if self._sent_at is None:
-            return self._average * 0.5 ** ((now - self._returned_at) / _HALF_LIFE_S)
-        # A round trip that is overdue counts at once, because a burst must be slowed down early.
-        return max(self._average, self._with_sample(now - self._sent_at))
-
-    def _with_sample(self, seconds: float) -> float:
-        return self._average + (min(seconds, MOST_S) - self._average) / _SAMPLES
+    def _with_sample(self, round_trip: int) -> int:
+        return congestion.average(self._average, round_trip, samples=_SAMPLES, most=_MOST)
 
     def measure(self) -> None:
-        """Begin a round trip, unless one is under way or has just ended."""
-        now = self.clock()
-        if self._sent_at is None and now >= self._returned_at + _INTERVAL_S:
-            self._average = self._estimate(now)
+        """Send an ``Echo`` to the node to measure a round trip, unless one is outstanding or has
+        just returned."""
+        now = self._now()
+        if self._sent_at is None and now >= self._returned_at + _INTERVAL:
+            self._average = self.microseconds
             self._sent_at = now
             self._send(Echo())
 
     def on_echo(self) -> None:
-        """End the round trip, because the node has returned the frame."""
+        """Handle the ``Echo`` that the node has returned, and add the time of its round trip to the
+        average."""
         assert self._sent_at is not None
-        self._returned_at = self.clock()
+        self._returned_at = self._now()
         self._average = self._with_sample(self._returned_at - self._sent_at)
         self._sent_at = None
 
     def stretched(self, timeout: float) -> float:
-        """Return this timeout, or the longer time that the lag can explain. Call this repeatedly
-        during a wait, because each call also renews the measurement."""
+        """Return ``timeout`` (in seconds), or ``ROUND_TRIPS`` times the current lag if that is
+        longer. Call this repeatedly during a wait, because each call also renews the
+        measurement."""
         self.measure()
         return max(timeout, ROUND_TRIPS * self.seconds)

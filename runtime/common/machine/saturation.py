@@ -1,4 +1,9 @@
-"""Detects that the machine has no idle CPU, so that the gateway throttles only when it must."""
+"""Detects that the machine has no idle CPU time, so that imports are throttled only when they
+delay other tenants.
+
+A worker's lag cannot show that. Imports are checked in sandboxes, which have a lower priority than
+the worker, so they delay only other sandboxes and rqlited (``specs/design/overload.md#lag``).
+"""
 
 from __future__ import annotations
 

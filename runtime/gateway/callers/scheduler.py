@@ -28,7 +28,8 @@ from typing import Final, Literal
 
 from attrs import Factory, define
 
-from protocol import limits
+from protocol import congestion
+from protocol.limits import SECOND
 from runtime.common.requests.calls import Call
 from runtime.common.requests.problems import ApiError
 from runtime.common.requests.rates import Rates
@@ -40,9 +41,6 @@ SATURATED_S: Final = 0.001
 """The worker is saturated when a callback has waited this long for the event loop."""
 PER_ITERATION: Final = 4
 """The number of requests that an application with a queue may begin in each loop iteration."""
-STANDING_S: Final = limits.BURST / limits.SECOND
-"""A queue rejects nothing until it has existed for this long. Some clients never retry, so a burst
-must be served, and only its duration tells it from an overload."""
 QUEUE_TIMEOUT_S: Final = 0.5
 """How long a request may wait in a standing queue."""
 REJECTIONS: Final = 1_000
@@ -79,12 +77,14 @@ class _Turns:
     def __init__(self) -> None:
         self.of_database: dict[str, deque[tuple[float, asyncio.Future[None]]]] = {}
         """The waiters, each with its deadline. The database whose turn is next comes first."""
+        self._length = 0
 
-    def __bool__(self) -> bool:
-        return bool(self.of_database)
+    def __len__(self) -> int:
+        return self._length
 
     def add(self, database: str, waiter: asyncio.Future[None], deadline: float = math.inf) -> None:
         self.of_database.setdefault(database, deque()).append((deadline, waiter))
+        self._length += 1
 
     def pop(self) -> asyncio.Future[None]:
         """Remove and return the waiter whose turn it is."""
@@ -92,6 +92,7 @@ class _Turns:
         waiters = self.of_database.pop(database)
         if len(waiters) > 1:
             self.of_database[database] = waiters
+        self._length -= 1
         return waiters.popleft()[1]
 
     def pop_overdue(self, now: float) -> asyncio.Future[None] | None:
@@ -103,6 +104,7 @@ class _Turns:
             return None
         if len(waiters) == 1:
             del self.of_database[database]
+        self._length -= 1
         return waiters.popleft()[1]
 
 
@@ -110,8 +112,8 @@ class _Turns:
 class _Queue:
     """The requests of one application on a saturated worker."""
 
-    standing_at: float
-    """The queue time from which this queue rejects requests."""
+    created_at: float
+    """When the queue was created, in the scheduler's queue time."""
     begun: int = 0
     """The number of requests that have begun in this loop iteration."""
     waiting: _Turns = Factory(_Turns)
@@ -138,7 +140,8 @@ class _Queue:
             if not waiter.cancelled():
                 self.begun += 1
                 waiter.set_result(None)
-        if queue_time < self.standing_at:
+        waited = round((queue_time - self.created_at) * SECOND)
+        if not congestion.is_standing(len(self.waiting), waited):
             return
         self.rejections = self.rejections % 1 + rejections
         while self.rejections >= 1 and self.waiting:
@@ -230,7 +233,7 @@ class Scheduler:
             if not self._probing:
                 self._probe(now)
                 return None
-            self._queues[app] = _Queue(self._queue_time + STANDING_S)
+            self._queues[app] = _Queue(self._queue_time)
         queue = self._queues[app]
         if queue.begun < PER_ITERATION:
             queue.begun += 1

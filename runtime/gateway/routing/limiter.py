@@ -1,16 +1,19 @@
-"""Limits for how many databases a worker does expensive work at a time.
+"""Limits the number of databases for which a worker does expensive work at a time.
 
-A further request for a database that is already being served is cheap, since it joins a batch. One
-for a further database is not: a write resumes three rqlited, and a read of a sealed replica takes a
-round of messages and a new sandbox. So such a request first waits for a *slot*, which all requests
-of its database share. Until then it has cost nothing and changed nothing.
+Another request for a database that is already being served is cheap, since it joins a batch. A
+request for an additional database is expensive: a write resumes three rqlited processes, and a read
+of a sealed replica takes a round of messages and a new sandbox. So such a request first waits for a
+*slot*, which all requests of its database share. While it waits, the request has cost nothing and
+changed nothing.
 
-The lag (:mod:`runtime.common.channel.lag`) decides how long a slot stays taken:
+The *lag* measures how short of CPU time the worker and its node are
+(:mod:`runtime.common.channel.lag`). It decides how long a slot stays taken:
 
-- A slot expires when its request has taken longer than the lag explains. So long statements, slow
-  disks and dead leaders keep nobody waiting on a machine that has CPU time.
-- While the node lags, a slot cools down after its request. That leaves the node time to pause the
-  leader before the next one resumes, and leaves time for the reads that need no slot.
+- A slot expires when its request has taken longer than waiting for CPU time could explain. So long
+  statements, slow disks and dead leaders keep nobody waiting on a machine that has CPU time.
+- While the node lags, a slot stays taken for a *cooldown* after its request has ended. That leaves
+  the node time to pause the leader before the next one resumes, and leaves time for the reads that
+  need no slot.
 
 See ``specs/design/overload.md#work-in-progress-is-bounded``.
 """
@@ -24,7 +27,8 @@ from typing import Final
 
 from attrs import define, frozen
 
-from protocol import limits
+from protocol import congestion
+from protocol.limits import MILLISECOND, SECOND, STANDING_WAIT
 from runtime.common.channel.lag import ROUND_TRIPS, Lag
 from runtime.common.machine import cores
 from runtime.common.requests.calls import Call
@@ -33,31 +37,38 @@ from runtime.common.requests.shares import Tenant
 
 WRITES_PER_CORE: Final = 6
 SEALED_READS_PER_CORE: Final = 2
-"""The numbers of slots. Writes have more, because a busy database that has to wait is paused and
-resumed between its writes, which costs more than the writes do."""
-TARGET_LAG_S: Final = 0.01
+"""The number of slots per CPU core for writes, and for reads of hibernating databases. Writes have
+more, because a busy database that has to wait is paused and resumed between its writes, which costs
+more than the writes do."""
+TARGET_LAG: Final = 10 * MILLISECOND
 COOLDOWN_LAGS: Final = 20
-"""A slot cools down for this many times the amount by which the lag exceeds its target."""
-HALVING_LAG_S: Final = 0.05
-"""For each such lag, work that yields gets half as many slots."""
+"""After its request has ended, a slot stays taken for this many times the amount by which the lag
+exceeds ``TARGET_LAG``."""
+HALVING_LAG: Final = 50 * MILLISECOND
+"""A limiter that was created with ``yields=True`` halves its number of slots for each 50 ms of lag,
+down to one slot."""
 POLL_S: Final = 0.02
-"""The interval at which a queue is checked, and the least time until a slot expires."""
-BURST_S: Final = limits.BURST / limits.SECOND
-STANDING_WAIT_S: Final = limits.STANDING_WAIT / limits.SECOND
+"""Seconds between two checks of the waiting requests. It is also the shortest time after which a
+slot expires while its request is still running."""
+STANDING_WAIT_S: Final = STANDING_WAIT / SECOND
+"""The most seconds that a request waits for a slot if it finds a *standing queue*: one that has
+stayed long for so long that it shows an overload, and not just a burst."""
 
 
 @define(eq=False)
 class Slot:
-    """The admission of one database. Times are monotonic seconds."""
+    """The permission for one database's requests to run. Its times are in seconds, on a monotonic
+    clock."""
 
     began: float
     ended: float = math.inf
-    """When the first of its requests ended."""
+    """When the first request that used this slot ended, or infinity if none has ended yet."""
 
-    def is_taken(self, now: float, lag: float) -> bool:
-        expires = self.began + max(POLL_S, ROUND_TRIPS * lag)
-        cooldown = COOLDOWN_LAGS * max(0.0, lag - TARGET_LAG_S)
-        return now < min(expires, self.ended + cooldown)
+    def is_taken(self, now: float, lag: int) -> bool:
+        """Return whether the slot still counts against the limit. ``lag`` is in microseconds."""
+        expires = self.began + max(POLL_S, ROUND_TRIPS * lag / SECOND)
+        cooldown = congestion.cooldown(lag, target=TARGET_LAG, factor=COOLDOWN_LAGS)
+        return now < min(expires, self.ended + cooldown / SECOND)
 
 
 @frozen
@@ -66,12 +77,15 @@ class _Waiter:
     call: Call
     since: float
     deadline: float
+    in_overload: bool
+    """Whether its application's queue already showed an overload when this request arrived."""
     slot: asyncio.Future[Slot]
 
 
 class Limiter:
-    """The slots for one kind of work in one worker. Work that ``yields`` gets fewer slots while the
-    node lags, which leaves the CPU time to awake databases and to wakes."""
+    """Hands out the slots for one kind of work, such as writes, in one gateway worker. With
+    ``yields``, there are fewer slots while the node lags, which leaves the CPU time to awake
+    databases and to wakes."""
 
     def __init__(self, lag: Lag, slots_per_core: int, *, yields: bool = False) -> None:
         self._lag = lag
@@ -84,15 +98,17 @@ class Limiter:
 
     @property
     def _limit(self) -> int:
-        halvings = int(self._lag.seconds / HALVING_LAG_S) if self._yields else 0
-        return max(1, self._most >> halvings)
+        if not self._yields:
+            return self._most
+        return congestion.slots(self._most, self._lag.microseconds, step=HALVING_LAG)
 
     async def acquire(self, call: Call, name: str) -> Slot:
         """Wait until the database has a slot, which the caller has to :meth:`release`.
 
         Raises:
-            ApiError: ``busy``. A burst may wait for half of its remaining time, but a request that
-                finds a standing queue of its application only for :data:`STANDING_WAIT_S`.
+            ApiError: ``busy``, if no slot has become free in time. A request waits for half of the
+                time that is left until its deadline, but for at most :data:`STANDING_WAIT_S` if its
+                application's queue shows an overload.
         """
         tenant = call.app, name
         now = self._clock()
@@ -100,28 +116,38 @@ class Limiter:
         if tenant in self._slots or len(self._slots) < self._limit:
             return self._slots.setdefault(tenant, Slot(now))
         wait = (call.deadline - now) / 2
-        oldest = next((other.since for other in self._waiters if other.tenant[0] == call.app), now)
-        if now >= oldest + BURST_S:
+        in_overload = self._is_standing(call.app, now)
+        if in_overload:
             wait = min(wait, STANDING_WAIT_S)
-        waiter = _Waiter(tenant, call, now, now + wait, asyncio.get_running_loop().create_future())
+        slot = asyncio.get_running_loop().create_future()
+        waiter = _Waiter(tenant, call, now, now + wait, in_overload, slot)
         self._waiters.append(waiter)
         if not self._polls:
             self._poll()
         return await waiter.slot
 
+    def _is_standing(self, app: str, now: float) -> bool:
+        """Return whether this application's queue shows an overload, and not just a burst."""
+        queued = [waiter for waiter in self._waiters if waiter.call.app == app]
+        waited = round((now - queued[0].since) * SECOND) if queued else 0
+        was_standing = any(waiter.in_overload for waiter in queued)
+        return congestion.is_standing(len(queued), waited, was_standing=was_standing)
+
     def release(self, slot: Slot) -> None:
-        """Note that a request with this slot has ended."""
+        """Record that a request which used this slot has ended. The slot becomes free at once, or
+        after a cooldown if the node lags."""
         now = self._clock()
         slot.ended = min(slot.ended, now)
         if self._waiters:
             self._advance(now)
 
     def _advance(self, now: float) -> None:
-        """Give the slots that have become free to the next databases."""
+        """Free the slots that have expired or finished their cooldown, and give them to waiting
+        databases."""
         is_slow = any(slot.began + POLL_S <= now < slot.ended for slot in self._slots.values())
         if self._waiters or is_slow:
             self._lag.measure()
-        lag = self._lag.seconds
+        lag = self._lag.microseconds
         self._slots = {key: slot for key, slot in self._slots.items() if slot.is_taken(now, lag)}
         while self._waiters and len(self._slots) < self._limit:
             tenant = self._next()
@@ -132,8 +158,9 @@ class Limiter:
             self._waiters = [waiter for waiter in self._waiters if not waiter.slot.done()]
 
     def _next(self) -> Tenant:
-        """Choose the application with the fewest slots, and its oldest request. The age counts
-        from the request's arrival, so one that has already waited for a wake goes first."""
+        """Return the database that gets the next slot: that of the oldest waiting request among the
+        applications that hold the fewest slots. A request's age counts from its arrival at the
+        gateway, so one that has already waited for a wake goes first."""
         of_app = Counter(app for app, _ in self._slots)
 
         def rank(waiter: _Waiter) -> tuple[int, float]:

@@ -15,6 +15,7 @@ import pytest
 import trio
 import uvloop
 
+from protocol.limits import BURST, SECOND
 from protocol.workers import Used
 from runtime.common.machine.saturation import CpuSaturation
 from runtime.common.requests.calls import Call, Caller
@@ -32,6 +33,7 @@ from tests.gateway.pair_world import certificate, pair
 pytestmark = pytest.mark.slow
 
 
+BURST_S = BURST / SECOND
 LONG = 1e6
 """Seconds that no leap reaches."""
 
@@ -159,7 +161,7 @@ def test_burst_is_served_and_only_a_standing_queue_rejects_requests() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
         iterations = 200
-        iteration_s = module.STANDING_S / iterations
+        iteration_s = BURST_S / iterations
         burst = (iterations - 1) * PER_ITERATION
         assert await drain(flooded(scheduler, "one", burst), iteration_s) == burst
         await leap(1)
@@ -174,7 +176,7 @@ def test_burst_is_served_and_only_a_standing_queue_rejects_requests() -> None:
 def test_rejections_leave_the_worker_time_to_serve(cpu_share: float) -> None:
     async def story() -> None:
         iteration_s = 0.25 / module.REJECTIONS / cpu_share
-        in_time = round(module.STANDING_S / iteration_s) * PER_ITERATION
+        in_time = round(BURST_S / iteration_s) * PER_ITERATION
         late = 100 * (4 * PER_ITERATION + 1)  # Every fourth iteration may reject one.
         flood = flooded(new_scheduler(cpu_share=cpu_share), "one", in_time + late)
         assert len(flood) - await drain(flood, iteration_s) == pytest.approx(100, abs=2)

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from protocol.limits import SECOND
+from protocol.limits import BURST, SECOND
 from protocol.workers import LeaseGranted, ReadSealed
 from runtime.common.channel.frames import Gate, RqlitedInUse
 from runtime.common.channel.worker_config import WorkerConfig
@@ -22,8 +22,7 @@ from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.limiter import (
-    BURST_S,
-    HALVING_LAG_S,
+    HALVING_LAG,
     SEALED_READS_PER_CORE,
     STANDING_WAIT_S,
     WRITES_PER_CORE,
@@ -32,6 +31,7 @@ from runtime.gateway.routing.limiter import (
 from runtime.gateway.routing.schema_gate import KnownSets
 from tests.gateway.routing.slow_node import SlowNode
 
+BURST_S = BURST / SECOND
 PROMPT_S = 0.0002
 LAGGING_S = 0.02
 TIMEOUT_S = 30
@@ -93,7 +93,7 @@ def test_burst_on_a_node_that_lags_is_served_completely_a_few_databases_at_a_tim
 
 @pytest.mark.parametrize(("yields", "together"), [(False, SLOTS), (True, 1)])
 def test_work_that_yields_gets_fewer_slots_on_a_very_slow_node(yields: bool, together: int) -> None:
-    worker = Worker(2 * HALVING_LAG_S, yields=yields)
+    worker = Worker(2 * HALVING_LAG / SECOND, yields=yields)
     burst = [worker.request(f"d{number}") for number in range(8)]
     worker.run()
     waits = sorted(request.result() for request in burst)
@@ -132,6 +132,18 @@ def test_standing_queue_of_one_application_does_not_shorten_the_wait_of_another(
     waits = [request.result() for request in burst]
     assert "busy" not in waits
     assert max(waits) > STANDING_WAIT_S
+
+
+def test_queue_stays_standing_after_the_requests_of_its_first_seconds_have_left() -> None:
+    worker = Worker(LAGGING_S)
+    first = [worker.request(f"first{number}") for number in range(80)]
+    for number in range(80):
+        worker.request(f"second{number}", at=BURST_S + 0.1)
+    for request in first:
+        worker.node.call_later(BURST_S + 0.2, request.cancel)
+    third = [worker.request(f"third{number}", at=BURST_S + 0.3) for number in range(10)]
+    worker.run()
+    assert third[-1].result() == "busy"
 
 
 def test_cancelled_request_does_not_block_the_queue() -> None:
