@@ -29,7 +29,7 @@ from runtime.node.network import identity
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from tests.launcher import DEBUG, action, event, single_node
-from tests.protocol.bench import replica_rows
+from tests.protocol import samples
 from tests.sim.command import command, in_new_process
 
 KIB = 1024
@@ -67,7 +67,9 @@ class Fed:
         found = [
             row
             for n in range(databases)
-            for row in replica_rows("123", f"s9-{n + 1}-00", name=f"d{n}")
+            for row in samples.member_rows(
+                samples.record(incarnation=f"s9-{n + 1}-00", name=f"d{n}")
+            )
         ]
         rows = tuple(("", codec.encode(row)) for row in found)
         self.step(Boot(self.now, bytes(32), rows, found=True))
@@ -80,8 +82,8 @@ class Fed:
     def flush(self) -> None:
         """Write everything now, however long the disk takes."""
         self.recorder._finish_checkpoint(wait=True)
-        self.recorder._release(recorder_module.WAITING)
-        self.recorder._give()
+        self.recorder._add_waiting_steps(recorder_module.WAITING)
+        self.recorder._pass_to_ring()
         self.recorder._ring.drain()
 
     def ask(self, times: int = 1) -> None:

@@ -3,7 +3,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Callable
+from functools import cache
 from pathlib import Path
+from typing import Any
 
 import pytest
 from attrs import evolve
@@ -19,16 +23,42 @@ from sim.__main__ import main
 from sim.timeline import command, page
 from sim.timeline.story import Row, Story
 from tests.console.console_world import program
-from tests.protocol import stories
-from tests.protocol.moments import played
+from tests.protocol.replaced import REPLACE_AFTER
+from tests.protocol.several import Several
 
 STEPS = 40
 """The number of steps in each recorded file."""
 
 
+class RecordingCluster(Several):
+    """Five engines, and all inputs that each of them has had."""
+
+    def __init__(self) -> None:
+        self.inputs: dict[str, list[Any]] = defaultdict(list)
+        super().__init__(5, replace_after=REPLACE_AFTER, hibernation_timeout=0)
+
+    def step(self, peer: str, kind: Callable[..., Any], /, **fields: Any) -> None:
+        if self.machines[peer].node is not None:
+            self.inputs[peer].append(kind(now=self.now, **fields))
+        super().step(peer, kind, **fields)
+
+
+@cache
+def replacement() -> RecordingCluster:
+    """Return a cluster in which p3 and p5 have crashed, and p4 has replaced the member p3."""
+    world = RecordingCluster()
+    world.run(2 * SECOND)
+    world.query("p1")
+    world.run(2 * SECOND)
+    world.crash("p3")
+    world.crash("p5")
+    world.run(13 * SECOND)
+    return world
+
+
 def recorded(root: Path, peer: str, behind: int = 0) -> Path:
     """Write this node's recording while p4 replaces p3. Each message takes a millisecond."""
-    world = played(stories.replaced)
+    world = replacement()
     node, inputs = Node(world.machines[peer].config), world.inputs[peer]
     (root / peer).mkdir()
     for number, first in enumerate(range(0, len(inputs), STEPS)):
@@ -55,7 +85,7 @@ def test_R65_timeline_shows_each_decision_once_and_each_message_with_its_recipie
     peers = ("p1", "p2", "p4")
     places = [recorded(tmp_path, peer) for peer in peers]
     shown = command.of_recordings([*places, places[0]], "", {"p3": "third"})
-    log = played(stories.replaced).log
+    log = replacement().log
     decided = [
         (peer, decision.event, decision.because) for _, peer, decision in log if peer in peers
     ]

@@ -1,206 +1,366 @@
-"""The conditions on what nodes know about each other and about their own promises (P6, P62,
-R68)."""
+"""What a node does while it cannot be sure of its own promises, or of its directory (P1, P6, P62).
+
+The database has the members p1, p2 and p3, and has reached ``EPOCH``. p1 coordinates, and leads the
+Raft group. A node that learns that it has lost an earlier store takes a new store id, and syncs
+again. It lists its databases in ``state.forgotten``, with the epochs that the other members have
+reported so far, and promises nothing for a database that is listed there.
+"""
 
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.cluster import known_nodes
-from protocol.limits import SECOND
-from protocol.turn import Turn
 from protocol.wire import messages as ms
-from protocol.wire.messages import AwayNode, KnownNode
-from protocol.wire.records import Member, Stamp
-from protocol.wire.rows import ProcessMark
-from tests.protocol import stories
-from tests.protocol.circumstances import (
-    DECOMMISSIONING,
-    HOUR,
-    SYNCING,
-    comes,
-    member,
-    passes,
-    reachable,
-    recorded,
-    without,
-)
-from tests.protocol.moments import (
-    Change,
-    Moment,
-    Trial,
-    ago,
-    both,
-    but,
-    database,
-    each,
-    given,
-    message_with,
-    node,
+from protocol.wire import rows
+from protocol.wire.records import Record, Stamp
+from tests.protocol.cluster.states import leader_that_is_storing_new_members, syncing_node
+from tests.protocol.driver import ScriptedNode
+from tests.protocol.samples import DATABASE, EPOCH, identity_row, member, record
+from tests.protocol.states import (
+    SLEEP_EPOCH,
+    hibernating_member,
+    idle_member,
+    ready_node,
+    serving_member,
 )
 
-
-@pytest.mark.slow
-def test_rollback_cancels_the_timer_of_every_round() -> None:
-    echo = comes("p4", ms.RollbackNotice("", 2, "", 0))
-    for story, who, effect, timer in (
-        (stories.rebuilt, "p1", "StoreMembers", "change"),
-        (stories.shrunk, "p1", "StoreMembers", "change"),
-        (stories.dropped, "p1", "PromiseRequest", "promise"),
-        (stories.falls_asleep, "p1", "SleepProposal", "votes"),
-    ):
-        trial = Moment(story, who, effect).when()
-        assert trial.due(timer)
-        assert trial.take(echo).due(timer) is None
-        assert not trial.replica.epochs.promise.holder
-        assert not trial.state.synced
+STORE_WAS_LOST = ms.RollbackNotice(store="", life=2, process="", promised=0)
+"""The sender knows of a second store of the receiver, so the receiver's store is out of date."""
+PROMISES_REQUEST = ms.LostPromisesRequest((DATABASE,))
 
 
-def test_P62_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
-    reports = Moment(stories.new_life, "p1", "LostPromisesResponse")
-    forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
-    reports.unless(forgot, given(sender="p4"), node(replicas={}))
-    for higher in (
-        database(promise=but(epoch=9)),
-        recorded(version=lambda _, old: old._replace(epoch=9)),
-    ):
-        assert reports.when(higher).first(ms.LostPromisesResponse).promises[0][1] == 9
+def highest_promise(epoch: int) -> ms.LostPromisesResponse:
+    """Return a member's report that it has promised nothing above this epoch."""
+    return ms.LostPromisesResponse((ms.HighestPromise(DATABASE, epoch),))
 
 
-def test_P62_recovered_promise_is_the_highest_that_the_other_members_report() -> None:
-    queries = Moment(stories.new_life, "p2", "LostPromisesRequest")
-
-    def reported(epochs: dict[str, int], *changes: Change) -> Trial:
-        known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), syncing=False)
-        return queries.when().take(passes("recall"), known, *changes)
-
-    everybody = {"p1": 7, "p3": 9}
-    assert reported(everybody).replica.epochs.promise.epoch == 9
-    assert reported({"p1": 7}).recipients(ms.LostPromisesRequest) == ["p3"]
-    lost = database(lost="missing")
-    for other in (
-        SYNCING,
-        without("p2"),
-        both(lost, member("p2", raft=0)),
-        both(lost, database(joining=4)),
-    ):
-        assert reported(everybody, other).state.forgotten
-    assert not reported(everybody, lost).state.forgotten
-    four = recorded(members=lambda _, old: (*old, Member("p4", "hp4", 7001)))
-    assert not reported(everybody, four).state.forgotten
-    assert reported({"p1": 7}, four).state.forgotten
+def member_that_has_lost_its_promises(stored: Record | None = None) -> ScriptedNode:
+    """Return the hibernating member p3 after it has taken a new store id, and has synced again. No
+    other member has reported its promises yet."""
+    node = hibernating_member("p3", stored)
+    node.receive(STORE_WAS_LOST, sender="p1")
+    for peer in node.peers:
+        node.sync_with(peer)
+    node.advance(0)
+    assert node.state.forgotten == {DATABASE: {}}
+    assert not node.state.syncing
+    return node
 
 
-def test_P6_member_stores_a_member_list_unless_it_has_a_newer_promise_or_list() -> None:
-    stores = Moment(stories.rebuilt, "p2", "MembersStored")
-    assert stores.when(SYNCING).emitted == {"ReplicaStatus"}
-    assert stores.when(database(promise=but(epoch=1, holder=""))).first(ms.MembersStored).stored
-    for why in (
-        database(promise=but(epoch=99)),
-        given(sender="p3"),
-        given(sender="p4"),
-        database(promise=but(holder="p3")),
-        recorded(stamp=Stamp(1, 99, 0)),
-    ):
-        assert not stores.when(why).first(ms.MembersStored).stored
+def leader_that_has_requested_an_epoch_for_a_repair() -> ScriptedNode:
+    """Return the leader p1 after it has requested ``EPOCH + 1``, in order to remove a voter that
+    the record does not list."""
+    node = serving_member("p1")
+    node.advance(node.config.hibernation_timeout)
+    node.worker_reports_queries()
+    effects = node.probe_returns(voters=(*node.replica.process.voters, "stray"))
+    assert effects.sent_one(ms.PromiseRequest).epoch == EPOCH + 1
+    return node
 
 
-def test_P1_leader_retries_once_after_losing_an_epoch() -> None:
-    answered = Moment(stories.replaced, "p1", "candidate nominated")
-    refused = message_with(granted=False, status=but(promised=20))
-    assert not answered.when(refused, reachable("p3")).emitted
-    trial = answered.when(refused)
-    assert trial.first(ms.PromiseRequest).epoch == 21
-    assert trial.take(message_with(epoch=21)).emitted == {"epoch lost"}
-    assert trial.replica.membership.change is None
+def rejection(epoch: int, *, promised: int) -> ms.PromiseResponse:
+    """Return the rejection of ``epoch`` by a member that has promised a higher one."""
+    status = ms.ReplicaStatus(DATABASE, promised, "active", ready=True)
+    return ms.PromiseResponse(DATABASE, epoch, granted=False, status=status)
 
 
-def test_R68_node_accepts_a_relayed_absence_of_a_peer_that_it_has_never_seen() -> None:
-    beat = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat)
-    notified = message_with(awaited=(AwayNode("p5", SECOND), AwayNode("p9", SECOND)))
-    unreachable = node(peers=lambda _, old: {name: old[name] for name in old if name != "p5"})
-    assert not beat.when(notified).state.away
-    trial = beat.when(notified, unreachable)
-    assert trial.take(passes("heartbeat")).first(ms.Heartbeat).awaited == (AwayNode("p5", SECOND),)
-    assert not trial.take(passes("heartbeat"), node(away={"p5": 1})).first(ms.Heartbeat).awaited
-    assert not beat.when(message_with(away=SECOND)).take(message_with(away=0)).state.away
+# --- the loss of a store --------------------------------------------------------------------------
 
 
-def test_R68_decommission_is_announced_at_once_and_reports_the_database_count() -> None:
-    is_decommissioning = Moment(stories.leader_drained, "p1", "decommission started")
-    is_decommissioning.unless(DECOMMISSIONING, given(begin=False))
-    assert is_decommissioning.when().due("heartbeat") == 0
-    assert "is a member of 1 database;" in is_decommissioning.when().first(fx.Answer).detail
-    assert (
-        "0 databases, and keeps them"
-        in is_decommissioning.when(given(peer="p4", begin=False)).first(fx.Answer).detail
+@pytest.mark.parametrize(
+    ("remembered", "promised", "lost"),
+    [
+        pytest.param(limits.TRAIL, 0, False, id="full trail"),
+        pytest.param(limits.TRAIL - 1, 0, True, id="trail with room"),
+        pytest.param(limits.TRAIL, 99, True, id="full trail, but more promises"),
+    ],
+)
+def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_lost_store(
+    remembered: int, promised: int, lost: bool
+) -> None:
+    """A store remembers only its last processes, so an old one may be missing from a full trail.
+    That is no explanation if the trail has room, or the process promised more than the store."""
+    # The boot adds the last process to the stored trail.
+    trail = tuple(rows.ProcessMark(str(number), promised=0) for number in range(remembered - 1))
+    node = syncing_node(identity_row("p1", trail=trail, promised=7))
+
+    notice = ms.RollbackNotice(store="", life=1, process="long ago", promised=promised)
+    effects = node.receive(notice, sender="p2")
+
+    assert ("store lost" in effects.logged) == lost
+
+
+def test_P62_loss_of_the_store_fences_the_promise_and_discards_the_sync() -> None:
+    """The holder of the promise may have lost it since, and a new store has to sync anew."""
+    node = serving_member("p3")
+
+    effects = node.receive(STORE_WAS_LOST, sender="p4")
+
+    assert effects.stored(rows.EpochPromise) == [rows.EpochPromise(DATABASE, EPOCH, holder="")]
+    assert not node.state.synced
+
+
+def test_P62_loss_of_the_store_ends_a_change_of_members() -> None:
+    """The change rests on a promise of that store, and its deadline would end the next change."""
+    node = leader_that_is_storing_new_members()
+    assert node.time_until("change")
+
+    node.receive(STORE_WAS_LOST, sender="p4")
+
+    assert node.replica.membership.change is None
+    assert node.time_until("change") is None
+    assert node.replica.epochs.promise.holder == ""
+
+
+def test_P62_loss_of_the_store_ends_the_request_of_an_epoch() -> None:
+    """The round rests on a promise of that store, and its deadline would end the next round."""
+    node = serving_member("p1")
+    node.receive(ms.DropRequest(DATABASE, until=node.now + limits.DROP_FRESH), sender="p4")
+    assert node.time_until("promise")
+
+    node.receive(STORE_WAS_LOST, sender="p4")
+
+    assert node.replica.epochs.round is None
+    assert node.time_until("promise") is None
+    assert node.replica.epochs.promise.holder == ""
+
+
+def test_P62_loss_of_the_store_ends_a_proposed_sleep() -> None:
+    """The proposal rests on a promise of that store, and its deadline would end the next sleep."""
+    node = idle_member("p1")
+    node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p2")
+    node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p3")
+    status = ms.ReplicaStatus(DATABASE, SLEEP_EPOCH, "idle", ready=True)
+    node.receive(
+        ms.PromiseResponse(DATABASE, SLEEP_EPOCH, granted=True, status=status), sender="p2"
     )
+    assert node.time_until("votes")
+
+    node.receive(STORE_WAS_LOST, sender="p4")
+
+    assert node.replica.sleep.round is None
+    assert node.time_until("votes") is None
+    assert node.replica.epochs.promise.holder == ""
 
 
-def test_P21_differing_digest_leaf_is_sent_even_if_empty() -> None:
-    """An empty page tells the requester which of its records the responder lacks."""
-    knows = Moment(stories.new_life, "p1", on=ms.SyncRequest)
-    nothing = node(records={}, in_leaf={}, leaves={})
-    assert knows.when(nothing).first(ms.SyncPage).entries == ()
+# --- reporting promises to a member that has lost its own -----------------------------------------
 
 
-def test_P21_node_sends_the_wanted_records_and_requests_the_missing_ones() -> None:
-    knows = Moment(stories.new_life, "p1", on=ms.SyncRequest)
-    record = knows.when().replica.record
-    new, dead = "aaaa-1-00", "bbbb-1-00"
-    offer = ms.SyncWant(
-        1, 1, want=(record.incarnation,), have=(new, dead, record.incarnation), dropped=()
-    )
-    trial = knows.when(comes("p2", ms.Dropped(dead))).take(comes("p2", offer))
-    assert trial.first(ms.SyncRecords) == ms.SyncRecords(1, 1, (record,), (new,), (dead,))
+def test_P62_member_reports_its_promise_if_that_is_above_the_record() -> None:
+    """The requester may have promised that epoch too, although no record was written in it."""
+    node = hibernating_member("p1")
+    node.receive(ms.PromiseRequest(DATABASE, 9, "wake", node.record.stamp), sender="p2")
+
+    effects = node.receive(PROMISES_REQUEST, sender="p3")
+
+    assert effects.messages == [("p3", highest_promise(epoch=9))]
 
 
-def test_P62_lost_promises_are_accepted_only_from_members_and_only_if_requested() -> None:
-    receives = Moment(stories.new_life, "p2", on=ms.LostPromisesResponse)
-    assert any(receives.when().state.forgotten.values())
-    for other in (given(sender="p4"), node(forgotten={}), node(replicas={})):
-        assert not any(receives.when(other).state.forgotten.values())
+def test_P62_member_reports_the_epoch_of_the_record_if_that_is_above_its_promise() -> None:
+    """A majority has promised that epoch without this member, so the requester may have."""
+    node = hibernating_member("p1")
+    node.receive(ms.RecordUpdate(record(epoch=9)), sender="p2")
+
+    effects = node.receive(PROMISES_REQUEST, sender="p3")
+
+    assert effects.messages == [("p3", highest_promise(epoch=9))]
 
 
-def test_P61_joining_peer_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
-    trial = Moment(stories.new_life, "p2", "store lost").when()
-    for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
-        trial.state.unjoined["p3"] = store
-        assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, trial.now))) == voted
+def test_P62_promises_are_reported_only_to_members() -> None:
+    """Only members promise epochs, so p4 has none to recover."""
+    node = hibernating_member("p1")
+
+    assert node.receive(PROMISES_REQUEST, sender="p4").is_empty
 
 
-def test_P61_joining_node_syncs_with_the_nodes_that_an_exchange_names() -> None:
-    done = Moment(stories.new_life, "p2", on=ms.SyncDone)
-    named = message_with(known=(KnownNode("p9", "", 0, True),))
-    assert "p9" in done.when(named).recipients(ms.SyncRequest)
-    for other in (node(whole=True), node(syncing=False)):
-        assert not done.when(named, other).recipients(ms.SyncRequest)
+def test_P62_member_that_has_lost_its_own_promises_reports_none() -> None:
+    """Its report might be too low, and the requester would then promise an epoch a second time."""
+    node = member_that_has_lost_its_promises()
+
+    assert node.receive(PROMISES_REQUEST, sender="p2").is_empty
 
 
-def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_rollback() -> None:
-    back = Moment(stories.new_life, "p2", "store lost")
-    old = message_with(store="", life=1, process="long ago")
-    trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
-    back.unless(both(old, node(trail=trail)))
-    back.even_if(
-        both(old, node(trail=trail[1:])), both(old, node(trail=trail), message_with(promised=99))
-    )
+def test_P62_member_that_has_only_the_record_reports_no_promises() -> None:
+    """Without a replica it does not know what it has promised."""
+    node = ready_node("p1", record())
+
+    assert node.receive(PROMISES_REQUEST, sender="p3").is_empty
 
 
-def test_P63_twin_sends_a_last_heartbeat_before_it_halts() -> None:
-    trial = Moment(stories.falls_asleep, "p2", on=ms.Heartbeat).when(
-        comes("p1", ms.Twin("p2", "other", ""))
-    )
-    assert trial.emitted == {"Heartbeat"}
-    assert not trial.take().emitted
-    assert trial.take(message_with(twin=trial.state.process)).emitted >= {"Heartbeat", "Halt"}
+# --- recovering lost promises ---------------------------------------------------------------------
 
 
-def test_syncing_node_removes_no_orphaned_data() -> None:
-    for syncing in (True, False):
-        trial = Moment(stories.dropped, "p4", on=ms.Dropped).when()
-        trial.given = ip.DataFound(trial.now, (("myapp_users", trial.given.message.incarnation),))
-        trial.take().take(node(syncing=syncing, orphans=each(since=ago(HOUR))))
-        assert ("RemoveReplica" in trial.emitted) != syncing
+def test_P62_member_fences_the_highest_epoch_that_the_other_members_report() -> None:
+    """A coordinator promises an epoch to itself first, so no lost promise is above all reports."""
+    node = member_that_has_lost_its_promises()
+
+    node.receive(highest_promise(epoch=9), sender="p1")
+    effects = node.receive(highest_promise(epoch=7), sender="p2")
+
+    assert effects.stored(rows.EpochPromise) == [rows.EpochPromise(DATABASE, epoch=9, holder="")]
+    assert not node.state.forgotten
+
+
+def test_P62_request_is_repeated_to_the_members_that_have_not_reported() -> None:
+    """A majority is not enough, because the missing member may hold the lost promise."""
+    node = member_that_has_lost_its_promises()
+    node.receive(highest_promise(epoch=7), sender="p1")
+
+    effects = node.advance(limits.SYNC_TIMEOUT)
+
+    assert effects.recipients(ms.LostPromisesRequest) == ["p2"]
+    assert node.state.forgotten == {DATABASE: {"p1": 7}}
+
+
+def test_P62_reports_of_half_the_members_suffice_if_their_number_is_even() -> None:
+    """Any two majorities of four members share two, so one member may forget its promises."""
+    node = member_that_has_lost_its_promises(record(members=("p1", "p2", "p3", "p4")))
+
+    node.receive(highest_promise(epoch=7), sender="p1")
+    assert DATABASE in node.state.forgotten
+
+    node.receive(highest_promise(epoch=9), sender="p2")
+    assert DATABASE not in node.state.forgotten
+
+
+def test_P62_promises_are_recovered_only_when_the_node_has_synced() -> None:
+    """Until then its record may lack members, whose reports it would need too."""
+    node = hibernating_member("p3")
+    node.receive(STORE_WAS_LOST, sender="p1")
+
+    node.receive(highest_promise(epoch=7), sender="p1")
+    node.receive(highest_promise(epoch=9), sender="p2")
+    assert DATABASE in node.state.forgotten
+
+    for peer in node.peers:
+        node.sync_with(peer)
+    node.advance(0)
+    assert DATABASE not in node.state.forgotten
+
+
+def test_P62_member_that_was_removed_meanwhile_recovers_no_promises() -> None:
+    """Only members promise epochs. p3 keeps its replica just until its rqlited has exited."""
+    node = serving_member("p3")
+    node.receive(STORE_WAS_LOST, sender="p1")
+    for peer in node.peers:
+        node.sync_with(peer)
+    without_p3 = record(phase="active", epoch=9, members=("p1", "p2"), stamp=Stamp(1, 9, 0))
+    node.receive(ms.RecordUpdate(without_p3), sender="p1")
+
+    node.receive(highest_promise(epoch=9), sender="p1")
+    node.receive(highest_promise(epoch=9), sender="p2")
+
+    assert DATABASE in node.state.forgotten
+
+
+def test_P6_P62_candidate_promises_nothing_even_when_all_members_have_reported() -> None:
+    """A candidate does not count before it is ordered to join the Raft group."""
+    node = ready_node("p3")
+    nominated = record(phase="active", members=("p1", "p2"), candidates=("p3",))
+    node.receive(ms.RecordUpdate(nominated), sender="p1")
+
+    node.receive(highest_promise(epoch=7), sender="p1")
+    node.receive(highest_promise(epoch=9), sender="p2")
+
+    assert DATABASE in node.state.forgotten
+
+
+@pytest.mark.parametrize(
+    ("join", "recovers"),
+    [(0, True), (4, False)],
+    ids=["one of the first members", "admitted in epoch 4"],
+)
+def test_P6_P62_member_without_data_recovers_its_promises_unless_it_awaits_a_join_order(
+    join: int, recovers: bool
+) -> None:
+    """If the record has a join stamp under which p3 has begun no copy, p3 is like a candidate. It
+    does not count before it is ordered to join."""
+    node = ready_node("p3")
+    members = (member("p1"), member("p2"), member("p3", join=join))
+    node.receive(ms.RecordUpdate(evolve(record(phase="active"), members=members)), sender="p1")
+    node.rqlited_exits("data_missing")
+
+    node.receive(highest_promise(epoch=7), sender="p1")
+    effects = node.receive(highest_promise(epoch=9), sender="p2")
+
+    assert ("promises recovered" in effects.logged) == recovers
+    assert (DATABASE not in node.state.forgotten) == recovers
+
+
+def test_P62_report_of_a_node_that_is_no_member_is_ignored() -> None:
+    """Only members hold epochs, so p4 can say nothing about the lost promises."""
+    node = member_that_has_lost_its_promises()
+
+    node.receive(highest_promise(epoch=9), sender="p4")
+
+    assert node.state.forgotten == {DATABASE: {}}
+
+
+def test_P62_report_is_ignored_by_a_member_that_knows_its_promises() -> None:
+    """A late or repeated report must not raise the promise of a member that needs none."""
+    node = hibernating_member("p3")
+
+    assert node.receive(highest_promise(epoch=9), sender="p1").is_empty
+    assert not node.state.forgotten
+
+
+def test_P62_report_is_ignored_if_the_database_was_dropped_meanwhile() -> None:
+    """The replica is gone, so there is no promise left to recover."""
+    node = member_that_has_lost_its_promises()
+    node.receive(ms.Dropped(DATABASE), sender="p1")
+
+    assert node.receive(highest_promise(epoch=9), sender="p1").is_empty
+    assert not node.state.forgotten.get(DATABASE)
+
+
+# --- an epoch that is lost to another member ------------------------------------------------------
+
+
+def test_P1_leader_waits_for_the_third_member_after_one_rejection() -> None:
+    """p3 is live, and its promise would still make a majority."""
+    node = leader_that_has_requested_an_epoch_for_a_repair()
+
+    effects = node.receive(rejection(EPOCH + 1, promised=20), sender="p2")
+
+    assert "epoch lost" not in effects.logged
+    assert not effects.messages
+
+
+def test_P1_leader_retries_once_after_losing_the_epoch_of_a_repair() -> None:
+    """With p3 down, one rejection decides. The leader takes the next epoch at once while its rival
+    waits, so that they do not collide again. After a second loss the repair is planned anew."""
+    node = leader_that_has_requested_an_epoch_for_a_repair()
+    node.peer_goes_down("p3")
+
+    first_loss = node.receive(rejection(EPOCH + 1, promised=20), sender="p2")
+    second_loss = node.receive(rejection(21, promised=30), sender="p2")
+
+    assert first_loss.sent_one(ms.PromiseRequest).epoch == 21
+    assert "epoch lost" in second_loss.logged
+    assert not second_loss.messages
+    assert node.replica.membership.change is None
+
+
+# --- data that belongs to no replica --------------------------------------------------------------
+
+
+def test_orphaned_data_is_removed_only_when_the_node_has_synced() -> None:
+    """A syncing node's directory may be out of date, so it removes nothing, even after the grace
+    period."""
+    places = (("myapp_users", DATABASE),)
+    node = syncing_node()
+    node.receive(ms.Dropped(DATABASE), sender="p2")
+    node.step(ip.DataFound, places)
+    node.advance(limits.ORPHAN_GRACE)
+
+    while_syncing = node.step(ip.DataFound, places)
+    node.sync_with("p2")
+    node.sync_with("p3")
+    after_the_sync = node.step(ip.DataFound, places)
+
+    assert not while_syncing.actions(fx.RemoveReplica)
+    assert after_the_sync.action(fx.RemoveReplica).incarnation == DATABASE

@@ -15,7 +15,6 @@ from hypothesis import strategies as st
 
 from protocol import inputs as ip
 from protocol import limits
-from protocol.cluster import liveness
 from protocol.limits import MILLISECOND, SECOND
 from protocol.report import views
 from protocol.state.catalog import Catalog, SortedSet
@@ -24,15 +23,27 @@ from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
 from protocol.wire.versions import NEWEST, ClusterVersion
 from runtime.node.admin import health
-from tests.protocol.bench import IDENTITY, JOINING, Bench, record, replica_rows
+from tests.protocol.cluster.states import (
+    TWO_NODES,
+    heartbeat_sent_by,
+    joining_node,
+    single_heartbeat,
+    syncing_node,
+)
+from tests.protocol.driver import ScriptedNode
+from tests.protocol.samples import MEMBERS, NODES, identity_row, member_rows, record
 from tests.protocol.several import Several
+from tests.protocol.states import ready_node
 
 MANY = 120
 ROUND = 10
+OTHER_NODES = ("p2", "p3", "p4")
 
 
-def numbered(number: int, digits: str = "123", **fields: Any) -> Record:
-    return record(digits, f"s9-{number + 1}-00", name=f"d{number:04d}", **fields)
+def numbered(number: int, members: tuple[str, ...] = MEMBERS, **fields: Any) -> Record:
+    return record(
+        members=members, incarnation=f"s9-{number + 1}-00", name=f"d{number:04d}", **fields
+    )
 
 
 # --- walks ----------------------------------------------------------------------------------------
@@ -58,30 +69,36 @@ def calls(work: Callable[[], object]) -> Counter[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("members", "reachable"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
+    ("members", "reachable"),
+    [
+        pytest.param(MEMBERS, ("p2", "p3", "p4", "p5"), id="all are live"),
+        pytest.param(MEMBERS, ("p2", "p4", "p5"), id="a member is down"),
+        pytest.param(MEMBERS, (), id="all peers are down"),
+        pytest.param(("p0", "p1", "p2"), ("p0", "p3", "p4", "p5"), id="p0 coordinates"),
+    ],
 )
 def test_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
-    members: str, reachable: str
+    members: tuple[str, ...], reachable: tuple[str, ...]
 ) -> None:
     """The cost also stays the same when a node is down, whether this node or another one
     coordinates the repairs."""
 
     def cost(databases: int) -> Counter[str]:
-        stored = [
-            row
-            for n in range(databases)
-            for row in replica_rows(members, f"s9-{n + 1}-00", name=f"d{n}")
-        ]
-        others = "02345" if "0" in members else "2345"
-        bench = Bench(*stored, others=others, replace_after=SECOND).synced()
-        node, state = bench.node, bench.state
-        everyone = tuple(f"p{n}" for n in f"1{others}")
+        stored = [row for n in range(databases) for row in member_rows(numbered(n, members))]
+        everyone = tuple(sorted({*NODES, *members}))
+        node = ready_node("p1", *stored, cluster=everyone, replace_after=SECOND)
+        state = node.state
+        heartbeats = [(peer, single_heartbeat(peer, reachable=everyone)) for peer in reachable]
         for _ in range(5):
-            bench.waits(state.config.health_interval - 1).heartbeats(reachable, reachable=everyone)
+            # The clock jumps, because in ``advance`` all peers would repeat their heartbeats.
+            node.now += state.config.health_interval - 1
+            node.step(ip.Tick)
+            for peer, heartbeat in heartbeats:
+                node.receive(heartbeat, sender=peer)
 
         def work() -> None:
-            now = bench.now + state.config.health_interval
-            node.step(evolve(bench.given, now=now))
+            now = node.now + state.config.health_interval
+            node.engine.step(ip.Received(now, *heartbeats[-1]) if heartbeats else ip.Tick(now))
             views.node(state, now)
             views.scarce(state, now)
             health.of_cluster(state, now)
@@ -118,20 +135,27 @@ def test_R35_pages_have_every_name_with_the_prefix_once(
     st.lists(
         st.tuples(
             st.integers(0, 5),
-            st.sampled_from(["123", "124", "12+4", ""]),
+            st.sampled_from(
+                [
+                    {"members": ("p1", "p2", "p3")},
+                    {"members": ("p1", "p2", "p4")},
+                    {"members": ("p1", "p2"), "candidates": ("p4",)},
+                    {},
+                ]
+            ),
             st.sampled_from(["active", "hibernating"]),
         )
     )
 )
 def test_catalog_indexes_stay_consistent_with_the_records(
-    changes: list[tuple[int, str, str]],
+    changes: list[tuple[int, dict[str, Any], str]],
 ) -> None:
     """Two incarnations share each name. An empty member list stands for a drop."""
     catalog, records = Catalog(), dict[int, Record]()
     for number, members, phase in changes:
         if members:
             records[number] = record(
-                members, f"s9-{number}-00", name=f"d{number // 2}", phase=phase
+                incarnation=f"s9-{number}-00", name=f"d{number // 2}", phase=phase, **members
             )
             catalog.put(records[number])
         elif number in records:
@@ -147,12 +171,12 @@ def test_catalog_indexes_stay_consistent_with_the_records(
 
 
 def test_R35_page_of_names_has_one_application() -> None:
-    state = Bench(
-        numbered(0, "234"),
-        numbered(1, "234"),
-        numbered(2, "234"),
-        numbered(3, "234", app="myapp-2"),
-        numbered(4, "234", app="myapp2"),
+    state = syncing_node(
+        numbered(0, OTHER_NODES),
+        numbered(1, OTHER_NODES),
+        numbered(2, OTHER_NODES),
+        numbered(3, OTHER_NODES, app="myapp-2"),
+        numbered(4, OTHER_NODES, app="myapp2"),
     ).state
     assert views.names(state, "myapp", limit=2) == (("d0000", "d0001"), "d0001")
     assert views.names(state, "myapp", cursor="d0001", limit=2) == (("d0002",), "")
@@ -220,18 +244,21 @@ def test_P61_new_node_fetches_each_record_once_however_long_that_takes(
 def join_costs(databases: int, version: int = NEWEST) -> Counter[str]:
     """Let a new node merge the directory of its only peer. Returns the number of messages of each
     kind, the bytes that were sent and written, and the number of calls in both engines."""
-    stored = [numbered(number, "345") for number in range(databases)]
+    stored = [numbered(number, ("p3", "p4", "p5")) for number in range(databases)]
     promises = [
         rows.NamePromise(each.creation.internal, Attempt(2, "p2"), each.creation, Attempt(2, "p2"))
         for each in stored
     ]
     versions = ClusterVersion(version, version, "")
-    identity = evolve(IDENTITY, peer="p2", store="s2", process="first")
-    new = Bench(JOINING, versions, rows.Known("p2", joined=True), others="")
-    old = Bench(identity, versions, rows.Known("p1"), *stored, *promises, others="", peer="p2")
-    nodes = {"p1": new.node, "p2": old.node}
+    identity = identity_row("p2", process="first")
+    new = joining_node(versions, rows.Known("p2", joined=True), cluster=TWO_NODES)
+    old = ScriptedNode(
+        "p2", identity, versions, rows.Known("p1"), *stored, *promises, cluster=TWO_NODES
+    )
+    old.boot()
+    nodes = {"p1": new.engine, "p2": old.engine}
     costs = Counter[str]()
-    in_flight = deque[tuple[str, str, Any]]([("p2", "p1", liveness.heartbeat(old.turn))])
+    in_flight = deque[tuple[str, str, Any]]([("p2", "p1", heartbeat_sent_by(old))])
 
     def exchange() -> None:
         while nodes["p1"].state.syncing:
@@ -272,34 +299,37 @@ def test_P75_node_requests_no_more_records_than_an_older_release_can_send(
 GAPS = limits.FRAGMENTED_RUNS + 1
 FRAGMENTED = rows.Seen("s9", 0, tuple(100 + 2 * (end // 2) for end in range(2 * GAPS)))
 """A row of the causal context in which each run has one dot."""
-SCATTERED = ms.SyncRecords(0, 0, tuple(numbered(number, "234") for number in (6, 2, 4)), (), ())
+SCATTERED = ms.SyncRecords(
+    0, 0, tuple(numbered(number, OTHER_NODES) for number in (6, 2, 4)), (), ()
+)
 WITH_SCATTERED = evolve(FRAGMENTED, beyond=(3, 3, 5, 5, 7, 7, *FRAGMENTED.beyond))
 
 
-def seen_rows(bench: Bench) -> list[rows.Seen]:
-    """Return the rows of the causal context that the last step has written."""
-    writes = [write for write in bench.effects.writes if write.key.startswith("seen/")]
-    return [codec.decode_row(write.value or b"") for write in writes]
-
-
 def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
-    assert seen_rows(Bench(FRAGMENTED).synced().gets(SCATTERED)) == [WITH_SCATTERED]
+    node = ready_node("p1", FRAGMENTED)
+    assert node.receive(SCATTERED, sender="p2").stored(rows.Seen) == [WITH_SCATTERED]
 
 
 def test_P20_syncing_node_writes_a_fragmented_seen_row_when_it_has_synced() -> None:
-    bench = Bench(FRAGMENTED, others="2").gets(SCATTERED)
-    assert seen_rows(bench) == []
-    assert seen_rows(bench.merges("2")) == [WITH_SCATTERED]
+    node = syncing_node(FRAGMENTED, cluster=TWO_NODES)
+    assert node.receive(SCATTERED, sender="p2").stored(rows.Seen) == []
+    assert node.sync_with("p2").stored(rows.Seen) == [WITH_SCATTERED]
 
 
 def test_P20_node_that_crashed_while_syncing_has_seen_its_records() -> None:
-    assert seen_rows(Bench(FRAGMENTED).gets(SCATTERED).restarted()) == [WITH_SCATTERED]
+    node = syncing_node(FRAGMENTED)
+    node.receive(SCATTERED, sender="p2")
+    assert node.boot().stored(rows.Seen) == [WITH_SCATTERED]
 
 
 def test_P20_database_that_is_dropped_while_syncing_stays_dropped_after_a_crash() -> None:
     dropped = SCATTERED.records[0].incarnation
-    bench = Bench(FRAGMENTED).gets(SCATTERED).gets(ms.Dropped(dropped)).restarted()
-    assert dropped not in bench.gets(SCATTERED).state.records
+    node = syncing_node(FRAGMENTED)
+    node.receive(SCATTERED, sender="p2")
+    node.receive(ms.Dropped(dropped), sender="p2")
+    node.boot()
+    node.receive(SCATTERED, sender="p2")
+    assert dropped not in node.state.records
 
 
 @pytest.mark.slow
@@ -330,9 +360,13 @@ def test_P61_peer_that_stops_answering_does_not_keep_the_others_queued(world: Se
 
 
 def test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor() -> None:
-    bench, rest = Bench(JOINING, others="2"), ms.SyncCursor(7, "myapp_d")
-    assert bench.merges("2", whole=False, life=2, rest=rest).state.syncing
-    assert bench.heartbeats("2").first(ms.SyncRequest).cursor == ms.SyncCursor()
-    assert bench.merges("2", rest=rest).first(ms.SyncRequest).cursor == rest
-    assert bench.state.syncing
-    assert not bench.merges("2").state.syncing
+    node = joining_node(cluster=TWO_NODES)
+    rest = ms.SyncCursor(7, "myapp_d")
+    node.sync_with("p2", whole=False, life=2, rest=rest)
+    assert node.state.syncing
+    assert node.receive_heartbeat("p2").sent_one(ms.SyncRequest).cursor == ms.SyncCursor()
+    next_round = node.sync_with("p2", rest=rest)
+    assert [request.cursor for request in next_round.sent(ms.SyncRequest)] == [rest]
+    assert node.state.syncing
+    node.sync_with("p2")
+    assert not node.state.syncing

@@ -1,133 +1,359 @@
-"""What a node promises, stores and starts for a creation that another node coordinates
-(P10–P13)."""
+"""What a node promises, offers and stores for a creation that another node coordinates (P10–P13).
+
+A creation is one round of Paxos on a name, among all nodes. The node under test is p2 of five.
+``create_request()`` requests ``myapp/users`` (``NAME``) in ``ATTEMPT``, which has the number 2 and
+the coordinator p1. Attempts are ordered by their number, and then by their coordinator.
+
+The stance *denied* means that the node knows no such database, and promises the name to the
+attempt. An offer to be a member reserves a slot of ``max_databases``, and ``load()`` counts the
+slots that are in use or reserved. ``EXISTING`` is the record of a database that has the name
+already. ``PROPOSAL`` is the creation of ``ATTEMPT``, and ``OLDER_PROPOSAL`` that of a lower one.
+"""
 
 from __future__ import annotations
 
-from attrs import evolve
+import pytest
 
 from protocol import limits
 from protocol.wire import messages as ms
-from protocol.wire.records import Attempt, Member, initial_record, quarantined
+from protocol.wire.records import Attempt, Member, Record, initial_record, quarantined
 from protocol.wire.rows import NamePromise
-from tests.protocol import stories
-from tests.protocol.circumstances import DECOMMISSIONING, FULL, SYNCING, comes
-from tests.protocol.creations import (
-    EARLIER,
+from tests.protocol.create.states import (
+    ATTEMPT,
     EXISTING,
-    FIRST,
-    LATER,
     NAME,
-    OTHER,
-    OTHER_DROPPED,
-    RIVAL,
-    THIRD,
-    knows,
-    moment,
-    promised,
-    received,
-    requests,
+    create_request,
+    creation,
+    node_that_has_offered,
+    syncing_node,
 )
-from tests.protocol.moments import (
-    Change,
-    Trial,
-    both,
-    but,
-    given,
-    message_with,
-    node,
+from tests.protocol.samples import RAFT_PORT, identity_row
+from tests.protocol.states import idle_member, ready_node
+
+PROPOSAL = creation(ATTEMPT)
+OLDER_PROPOSAL = creation(Attempt(1, "p3"))
+
+# --- the response to a request --------------------------------------------------------------------
+
+
+def test_P10_node_durably_promises_the_name_and_sends_its_offer_to_the_coordinator() -> None:
+    """Any node may broadcast the request, but only the attempt's coordinator collects responses.
+    The offer names this store, because only that one may bootstrap the database."""
+    node = ready_node("p2")
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.record) == ("denied", None)
+    assert response.offer == Member("p2", "hp2", RAFT_PORT, store="s2")
+    assert effects.stored(NamePromise) == [NamePromise(NAME, ATTEMPT)]
+
+
+@pytest.mark.parametrize("promised", [Attempt(1, "p1"), ATTEMPT], ids=["lower", "the same"])
+def test_P10_promise_that_is_not_higher_does_not_prevent_an_offer(promised: Attempt) -> None:
+    """A promise only excludes attempts below it, so a node that has restarted can still offer."""
+    node = ready_node("p2", NamePromise(NAME, promised))
+
+    effects = node.receive(create_request(), sender="p1")
+
+    assert effects.sent_one(ms.CreateResponse).offer
+
+
+@pytest.mark.parametrize(
+    "promised", [Attempt(5, "p1"), Attempt(2, "p4")], ids=["higher number", "higher coordinator"]
 )
-from tests.protocol.steps import at, expires, rows
+def test_P10_attempt_below_the_promise_is_superseded(promised: Attempt) -> None:
+    """As in Paxos, a node never goes back on a promise. It reports the number, so that the next
+    attempt can outbid it."""
+    node = ready_node("p2", NamePromise(NAME, promised))
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.higher) == ("superseded", promised.n)
+    assert (response.offer, response.record) == (None, None)
+    assert not effects.stored(NamePromise)
+    assert node.state.load() == 0
 
 
-def offered(*changes: Change) -> Trial:
-    return moment("p2", "CreateResponse").when(*changes)
+def test_P10_full_node_promises_the_name_but_makes_no_offer() -> None:
+    """It cannot be a member, but its promise still counts for the majority."""
+    node = ready_node("p2", max_databases=0)
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.shortage) == ("denied", "max-databases")
+    assert (response.offer, response.record) == (None, None)
+    assert effects.stored(NamePromise) == [NamePromise(NAME, ATTEMPT)]
+    assert node.state.load() == 0
 
 
-def test_P10_create_response_goes_to_the_coordinator_whoever_sent_the_request() -> None:
-    for why, stance in (
-        (FULL, "denied"),
-        (SYNCING, "unsure"),
-        (both(SYNCING, knows(EXISTING)), "known"),
-        (knows(quarantined(EXISTING)), "known"),
-        (promised(RIVAL), "superseded"),
-    ):
-        trial = offered(why, given(sender="p3"))
-        answer = trial.first(ms.CreateResponse)
-        assert (trial.recipients(ms.CreateResponse), answer.stance) == (["p1"], stance)
-        assert ("name" in rows(trial)) == (stance == "denied")
-        assert bool(answer.record) == (stance == "known")
-    assert offered(given(sender="p3")).recipients(ms.CreateResponse) == ["p1"]
-    assert offered(promised(LATER)).first(ms.CreateResponse).higher == LATER.n
-    assert offered(FULL).first(ms.CreateResponse).shortage == "max-databases"
+def test_full_node_makes_an_offer_for_a_database_that_is_created_asleep() -> None:
+    """That database hibernates at first, so it needs no free slot."""
+    node = ready_node("p2", max_databases=0)
+
+    effects = node.receive(create_request(asleep=True), sender="p1")
+
+    assert effects.sent_one(ms.CreateResponse).offer
+    assert NAME in node.state.leases
 
 
-def test_P62_P11_create_response_carries_the_store_life_and_the_known_nodes() -> None:
-    stored = moment("p2", "CreationStored").when(node(life=3)).first(ms.CreationStored)
-    for answer in (offered(node(life=3)).first(ms.CreateResponse), stored):
-        assert answer.life == 3
-        assert {known.peer for known in answer.known} >= {"p1", "p3", "p4", "p5"}
-    assert not offered(SYNCING, node(whole=False)).first(ms.CreateResponse).known
+@pytest.mark.parametrize("asleep", [False, True], ids=["created awake", "created asleep"])
+def test_decommissioning_node_makes_no_offer(asleep: bool) -> None:
+    """A node that is leaving the cluster gets no new replicas, not even ones that need no slot."""
+    node = ready_node("p2")
+    node.receive(ms.DecommissionOrder(begin=True), sender="p5")
+
+    effects = node.receive(create_request(asleep=asleep), sender="p1")
+
+    assert effects.sent_one(ms.CreateResponse).offer is None
+    assert node.state.load() == 0
 
 
-def test_P11_stored_creation_survives_higher_promises_and_is_reported_in_every_denial() -> None:
-    stored = Attempt(0, "p3")
-    held = both(promised(FIRST, OTHER, stored), message_with(attempt=RIVAL))
-    assert rows(offered(held))["name"] == NamePromise(NAME, RIVAL, OTHER, stored)
-    repeated = offered().take(promised(FIRST, OTHER, stored), requests("p1"))
-    for trial in (offered(held), offered(held, FULL), repeated):
-        answer = trial.first(ms.CreateResponse)
-        assert (answer.creation, answer.stored) == (OTHER, stored)
+def test_P10_syncing_node_is_unsure_and_promises_nothing() -> None:
+    """It cannot tell a name that does not exist from one that it has not heard of."""
+    node = syncing_node("p2")
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.offer, response.record) == ("unsure", None, None)
+    assert not effects.stored(NamePromise)
+    assert node.state.load() == 0
 
 
-def test_offer_reports_the_room_left_after_other_offers() -> None:
-    another = received(ms.CreateRequest(FIRST, "myapp", "other", 3))
-    assert offered(another).state.load() == 2
-    assert offered(another).first(ms.CreateResponse).room == 99
-    assert offered().take(requests("p1")).first(ms.CreateResponse).offer == Member(
-        "p2", "hp2", 7001, store=offered().state.store
-    )
+def test_P10_syncing_node_reports_a_database_that_it_knows() -> None:
+    """Its directory may be incomplete, but a record in it shows that the name is taken."""
+    node = syncing_node("p2", EXISTING)
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.record) == ("known", EXISTING)
+    assert not effects.stored(NamePromise)
 
 
-def test_offer_lease_ends_at_its_deadline_or_on_a_rival_attempt() -> None:
-    assert offered().due("lease") == limits.OFFER_LEASE
-    assert "offer released" in offered().take(requests("p4", RIVAL)).emitted
-    trial = offered().take(expires("lease"))
-    assert (trial.emitted, trial.state.load()) == ({"offer released"}, 0)
+@pytest.mark.parametrize("known", [EXISTING, quarantined(EXISTING)], ids=["active", "quarantined"])
+def test_P10_node_that_knows_the_name_responds_with_its_record(known: Record) -> None:
+    """A name must not get a second database, even while the first one is quarantined."""
+    node = ready_node("p2", known)
+
+    effects = node.receive(create_request(), sender="p3")
+
+    response = effects.sent_one(ms.CreateResponse)
+    assert effects.recipients(ms.CreateResponse) == ["p1"]
+    assert (response.stance, response.record, response.offer) == ("known", known, None)
+    assert not effects.stored(NamePromise)
 
 
-def test_P11_node_durably_stores_at_most_one_creation_per_attempt() -> None:
-    def requested(why: Change) -> Trial:
-        return offered(why, comes("p1", ms.StoreCreation(OTHER, FIRST)))
+def test_P62_P11_both_responses_carry_the_life_of_the_store_and_the_known_nodes() -> None:
+    """The *life* numbers a node's stores, so that the coordinator can discount a lost one. It also
+    has to count its majority over all nodes that a voter knows."""
+    node = ready_node("p2", identity_row("p2", life=3))
 
-    for why in (promised(EARLIER), promised(FIRST, THIRD, EARLIER)):
-        assert rows(requested(why))["name"] == NamePromise(NAME, FIRST, OTHER, FIRST)
-    again = requested(promised(FIRST, OTHER, FIRST)).first(ms.CreationStored)
-    assert (again.stored, again.attempt) == (True, FIRST)
-    for why in (promised(RIVAL), promised(FIRST, THIRD, FIRST), OTHER_DROPPED):
-        trial = requested(why)
-        assert (trial.first(ms.CreationStored).stored, rows(trial)) == (False, {})
-    assert requested(knows(initial_record(THIRD))).emitted == {"RecordUpdate"}
+    denial = node.receive(create_request(), sender="p1").sent_one(ms.CreateResponse)
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
 
-
-def test_node_with_an_offer_polls_for_the_record_until_it_arrives() -> None:
-    trial = offered().take(expires("outcome"))
-    assert trial.recipients(ms.LookupRequest) == ["p1"]
-    assert trial.due("outcome") == limits.CREATION_REPEAT
-    assert trial.take(comes("p1", ms.RecordUpdate(EXISTING))).due("outcome") is None
+    for response in (denial, effects.sent_one(ms.CreationStored)):
+        assert response.life == 3
+        assert [known.peer for known in response.known] == ["p1", "p3", "p4", "p5"]
 
 
-def test_database_created_asleep_needs_no_free_slot() -> None:
-    assert offered(FULL, message_with(asleep=True)).state.leases
-    assert not offered(DECOMMISSIONING, message_with(asleep=True)).state.leases
+@pytest.mark.parametrize("whole", [True, False], ids=["has synced before", "has never synced"])
+def test_P11_syncing_node_names_other_nodes_only_if_its_store_is_whole(whole: bool) -> None:
+    """A store is whole from its first sync on. Until then the node must not make others known, so
+    that a new node's configuration never spreads."""
+    node = syncing_node("p2", identity_row("p2", whole=whole))
+
+    effects = node.receive(create_request(), sender="p1")
+
+    assert bool(effects.sent_one(ms.CreateResponse).known) == whole
 
 
-def test_full_node_offers_the_slot_of_an_idle_follower_only_for_a_new_database() -> None:
-    """The follower's database may be in use on its leader, and a copy would then never complete."""
+@pytest.mark.parametrize("max_databases", [100, 0], ids=["with an offer", "without an offer"])
+def test_P11_stored_creation_survives_a_higher_promise_and_is_reported(max_databases: int) -> None:
+    """A majority may have stored it, so the new coordinator has to learn of it and finish it."""
+    stored_in = Attempt(1, "p5")
+    promise = NamePromise(NAME, stored_in, OLDER_PROPOSAL, stored_in)
+    node = ready_node("p2", promise, max_databases=max_databases)
 
-    def requested(message: object) -> Trial:
-        idle = at(stories.falls_asleep, "p2", "database idle").when()
-        return idle.take(node(config=but(max_databases=1)), knows(elsewhere), comes("p1", message))
+    effects = node.receive(create_request(), sender="p1")
 
-    elsewhere = evolve(EXISTING, creation=evolve(OTHER, name="elsewhere"))
-    assert requested(ms.ReplacementNeeded(OTHER.incarnation)).first(ms.ReplacementOffer).room == 0
-    assert requested(ms.CreateRequest(FIRST, "myapp", "new", 3)).first(ms.CreateResponse).room == 1
+    response = effects.sent_one(ms.CreateResponse)
+    assert (response.creation, response.stored) == (OLDER_PROPOSAL, stored_in)
+    assert effects.stored(NamePromise) == [NamePromise(NAME, ATTEMPT, OLDER_PROPOSAL, stored_in)]
+
+
+def test_P11_repeated_offer_reports_a_creation_that_was_stored_meanwhile() -> None:
+    """Every denial must include the stored creation, or a coordinator could propose another."""
+    node = node_that_has_offered("p2")
+    node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    response = node.receive(create_request(), sender="p1").sent_one(ms.CreateResponse)
+
+    assert (response.creation, response.stored) == (PROPOSAL, ATTEMPT)
+
+
+# --- the slot of an offer -------------------------------------------------------------------------
+
+
+def test_repeated_request_gets_the_same_offer() -> None:
+    """A repeated message must not reserve a second slot, or release the first one."""
+    node = ready_node("p2")
+    first = node.receive(create_request(), sender="p1")
+
+    second = node.receive(create_request(), sender="p1")
+
+    assert second.messages == [("p1", first.sent_one(ms.CreateResponse))]
+    assert second.logged == ["create request received"]
+    assert node.state.load() == 1
+
+
+@pytest.mark.parametrize(
+    "higher", [Attempt(5, "p1"), Attempt(2, "p4")], ids=["higher number", "higher coordinator"]
+)
+def test_offer_for_a_higher_attempt_replaces_the_earlier_one(higher: Attempt) -> None:
+    """An offer counts only in its own attempt, and one name needs only one slot."""
+    node = node_that_has_offered("p2")
+
+    effects = node.receive(create_request(higher), sender="p4")
+
+    assert "offer released" in effects.logged
+    assert effects.sent_one(ms.CreateResponse).offer
+    assert node.state.load() == 1
+
+
+def test_offer_for_another_name_takes_a_second_slot_and_reports_the_room_that_was_left() -> None:
+    """Both databases may be placed here, so the first offer's slot no longer counts as free."""
+    node = node_that_has_offered("p2")
+
+    effects = node.receive(create_request(Attempt(5, "p1"), name="orders"), sender="p1")
+
+    assert "offer released" not in effects.logged
+    assert effects.sent_one(ms.CreateResponse).room == node.config.max_databases - 1
+    assert node.state.load() == 2
+
+
+def test_offer_is_released_if_no_record_arrives_in_time() -> None:
+    """The coordinator may have died, and the slot must not stay reserved for ever."""
+    node = node_that_has_offered("p2")
+
+    before_the_deadline = node.advance(limits.OFFER_LEASE - 1)
+    at_the_deadline = node.advance(1)
+
+    assert "offer released" not in before_the_deadline.logged
+    assert at_the_deadline.logged == ["offer released"]
+    assert node.state.load() == 0
+
+
+def test_node_with_an_offer_polls_the_coordinator_until_a_record_arrives() -> None:
+    """The broadcast of the record may be lost, and anti-entropy would bring it only much later."""
+    node = node_that_has_offered("p2")
+
+    for _ in range(2):
+        assert not node.advance(limits.CREATION_REPEAT - 1).sent(ms.LookupRequest)
+        assert node.advance(1).recipients(ms.LookupRequest) == ["p1"]
+    node.receive(ms.RecordUpdate(EXISTING), sender="p1")
+
+    assert not node.advance(limits.CREATION_REPEAT).sent(ms.LookupRequest)
+
+
+def test_full_node_offers_the_slot_of_an_idle_follower_for_a_new_database() -> None:
+    """Another node's creation cannot wait in this node's queue, so it may count on the slot of a
+    database that is idle here."""
+    node = idle_member("p2", leader="p1", max_databases=1)
+
+    effects = node.receive(create_request(name="orders"), sender="p1")
+
+    assert effects.sent_one(ms.CreateResponse).room == 1
+
+
+@pytest.mark.parametrize(("max_databases", "room"), [(1, 0), (2, 1)], ids=["full", "one free slot"])
+def test_slot_of_an_idle_follower_is_not_offered_for_a_replacement(
+    max_databases: int, room: int
+) -> None:
+    """The follower's database may be in use on its leader, and the copy of the other database would
+    then never complete."""
+    orders = initial_record(creation(ATTEMPT, members=("p1", "p3", "p4"), name="orders"))
+    node = idle_member("p2", leader="p1", max_databases=max_databases)
+    node.receive(ms.RecordUpdate(orders), sender="p1")
+
+    effects = node.receive(ms.ReplacementNeeded(orders.incarnation), sender="p1")
+
+    assert effects.sent_one(ms.ReplacementOffer).room == room
+
+
+# --- storing a creation ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "promise",
+    [
+        NamePromise(NAME, Attempt(1, "p1")),
+        NamePromise(NAME, ATTEMPT, OLDER_PROPOSAL, stored=Attempt(1, "p3")),
+    ],
+    ids=["lower promise", "creation of a lower attempt"],
+)
+def test_P11_node_durably_stores_a_creation_over_anything_lower(promise: NamePromise) -> None:
+    """As in Paxos, a node accepts a value unless it has promised a higher attempt."""
+    node = ready_node("p2", promise)
+
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    assert effects.stored(NamePromise) == [NamePromise(NAME, ATTEMPT, PROPOSAL, stored=ATTEMPT)]
+    assert effects.sent_one(ms.CreationStored).stored
+
+
+def test_P11_node_confirms_a_creation_that_it_has_stored_already() -> None:
+    """A repeated message must not look like a rejection, which would end the attempt."""
+    node = ready_node("p2", NamePromise(NAME, ATTEMPT, PROPOSAL, stored=ATTEMPT))
+
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    response = effects.sent_one(ms.CreationStored)
+    assert (response.stored, response.attempt) == (True, ATTEMPT)
+
+
+@pytest.mark.parametrize(
+    "promise",
+    [
+        NamePromise(NAME, Attempt(2, "p4")),
+        NamePromise(NAME, ATTEMPT, OLDER_PROPOSAL, stored=ATTEMPT),
+    ],
+    ids=["higher promise", "another creation in the same attempt"],
+)
+def test_P11_node_rejects_a_creation_that_conflicts_with_its_promise(promise: NamePromise) -> None:
+    """Otherwise two creations of one name could each be stored by a majority."""
+    node = ready_node("p2", promise)
+
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    assert not effects.sent_one(ms.CreationStored).stored
+    assert not effects.writes
+
+
+def test_P11_node_rejects_a_creation_whose_database_was_dropped() -> None:
+    """Nothing may bring a dropped database back."""
+    node = ready_node("p2")
+    node.receive(ms.Dropped(PROPOSAL.incarnation), sender="p5")
+
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    assert not effects.sent_one(ms.CreationStored).stored
+    assert not effects.writes
+
+
+def test_P11_node_that_knows_another_database_of_the_name_sends_that_record_instead() -> None:
+    """A name must not get a second database, and the coordinator has to learn of the first."""
+    node = ready_node("p2", EXISTING)
+
+    effects = node.receive(ms.StoreCreation(PROPOSAL, ATTEMPT), sender="p1")
+
+    assert effects.messages == [("p1", ms.RecordUpdate(EXISTING))]
+    assert not effects.writes

@@ -1,195 +1,435 @@
-"""How clients wait for a creation, and when a name is reported as unknown (R1, R23)."""
+"""How clients wait for a creation, and when a name is reported as unknown (R1, R23).
+
+The node under test is p5 of five. Its clients use ``myapp/users`` (``NAME``), which it does not
+know, and their requests get the ids 1, 2 and so on. A write makes p5 a *requester*: it broadcasts
+an attempt to create the name, which is a number and a coordinator, and makes an offer itself. A
+request with ``creates=False`` begins a *lookup* at all nodes instead, in which p5 counts itself as
+sure that the name is unknown. ``EXISTING`` is the record of a database that has the name.
+"""
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
-from attrs import evolve
 
 from protocol import effects as fx
+from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, initial_record
-from tests.protocol.circumstances import SYNCING, comes, down
-from tests.protocol.creations import (
-    EARLIER,
+from protocol.wire.rows import NamePromise
+from tests.protocol.create.states import (
+    ATTEMPT,
     EXISTING,
-    FIRST,
-    LATER,
     NAME,
-    OTHER,
-    OTHER_DROPPED,
-    THIRD,
-    knows,
-    moment,
-    promised,
+    creation,
+    node_that_has_offered,
+    response,
+    syncing_node,
 )
-from tests.protocol.moments import (
-    Change,
-    Trial,
-    both,
-    but,
-    each,
-    given,
-    node,
-    peer,
-    plus,
-)
-from tests.protocol.steps import AS_IT_IS, actions, answers, client, expires
+from tests.protocol.driver import Output, ScriptedNode
+from tests.protocol.states import ready_node
 
 
-def requested(*changes: Change) -> Trial:
-    """Let clients 7 and 8 of p2 request a name that no other node has requested before."""
-    return moment("p2", "CreateResponse").when(*changes, client(7)).take(client(8))
+def requester_with_two_clients(**settings: Any) -> ScriptedNode:
+    """Return p5 just after it has broadcast attempt 1, which names p1. Clients 1 and 2 wait."""
+    node = ready_node("p5", **settings)
+    assert node.client_requests().sent_one(ms.CreateRequest).attempt == Attempt(1, "p1")
+    node.client_requests()
+    return node
 
 
-def looked_up(*changes: Change) -> Trial:
-    return moment("p2", "CreateResponse").when(*changes, client(7, creates=False))
+def requester_in_attempt_2_of_p2() -> ScriptedNode:
+    """Return p5 just after its first attempt has timed out. Clients 1 and 2 wait."""
+    node = requester_with_two_clients()
+    effects = node.advance(limits.COORDINATOR_TIMEOUT)
+    assert effects.sent_one(ms.CreateRequest).attempt == Attempt(2, "p2")
+    return node
 
 
-def next_attempt(trial: Trial, *changes: Change) -> Attempt:
-    assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
-    return (
-        trial.take(*changes, node(creations={}), expires("attempt")).first(ms.CreateRequest).attempt
-    )
+def errors_by_client(effects: Output) -> dict[int, str | None]:
+    """Return the problem in each answer, by the id of its request."""
+    return {answer.request: answer.problem for answer in effects.actions(fx.Answer)}
 
 
-@pytest.mark.parametrize("why", [AS_IT_IS, SYNCING])
-def test_R40_all_clients_of_a_creation_time_out_at_the_request_deadline(why: Change) -> None:
-    trial = requested(why)
-    assert trial.due("request") == limits.REQUEST_DEADLINE
-    assert answers(trial.take(expires("request"))) == dict.fromkeys((7, 8), "create-timeout")
-    assert trial.due("attempt") is None
+# --- waiting for a creation -----------------------------------------------------------------------
 
 
-def test_number_of_clients_waiting_for_one_name_is_bounded() -> None:
-    trial = requested().take(client(9), node(pending=each(waiters=[0] * (limits.WAITERS - 1))))
-    assert not answers(trial)
-    assert answers(trial.take(client(10))) == {10: "busy"}
+def test_R40_all_clients_of_a_creation_time_out_at_the_request_deadline() -> None:
+    """No coordinator responds, and clients must not wait for ever. Afterwards nobody wants the
+    database, so the attempts end too."""
+    node = requester_with_two_clients()
+
+    before_the_deadline = node.advance(limits.REQUEST_DEADLINE - 1)
+    at_the_deadline = node.advance(1)
+    afterwards = node.advance(limits.COORDINATOR_TIMEOUT)
+
+    assert not errors_by_client(before_the_deadline)
+    assert errors_by_client(at_the_deadline) == {1: "create-timeout", 2: "create-timeout"}
+    assert not afterwards.sent(ms.CreateRequest)
 
 
-def test_oldest_queued_creation_starts_when_another_ends_or_is_slow() -> None:
-    def queued() -> Trial:
-        return requested(node(config=but(starts=1))).take(client(9, "b")).take(client(10, "a"))
+def test_R40_clients_of_a_syncing_node_time_out_at_the_request_deadline() -> None:
+    """The node requests no creation until it has synced, which may never happen."""
+    node = syncing_node("p5")
+    node.client_requests()
+    node.client_requests()
 
-    def slow(trial: Trial) -> None:
-        trial.state.pending[NAME].begun -= limits.START_SHARE
-
-    assert queued().take(expires("slot")).due("slot") == limits.ROOM_POLL
-    for why in (expires("request"), both(slow, expires("slot"))):
-        assert [request.name for request in queued().take(why).effects.broadcasts] == ["b"]
+    assert not errors_by_client(node.advance(limits.REQUEST_DEADLINE - 1))
+    assert errors_by_client(node.advance(1)) == {1: "create-timeout", 2: "create-timeout"}
 
 
-def test_node_that_made_an_offer_joins_that_attempt_for_its_own_client() -> None:
-    trial = moment("p2", "CreateResponse").when().take(client(7))
-    assert (trial.recipients(ms.CreateRequest), trial.first(ms.CreateRequest).attempt) == (
-        ["p1"],
-        FIRST,
-    )
-    assert trial.due("attempt") == limits.COORDINATOR_TIMEOUT
-    assert trial.take(client(8, "other")).effects.broadcasts
+def test_number_of_clients_waiting_for_one_name_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise a slow creation would let the queue grow without limit."""
+    monkeypatch.setattr(limits, "WAITERS", 3)
+    node = requester_with_two_clients()
+
+    third = node.client_requests()
+    fourth = node.client_requests()
+
+    assert not errors_by_client(third)
+    assert errors_by_client(fourth) == {4: "busy"}
 
 
-def test_creation_attempts_rotate_through_the_eligible_coordinators() -> None:
-    trial = requested(peer("p3", syncing=True), down("p4"))
-    assert [next_attempt(trial).coordinator for _ in range(3)] == ["p2", "p5", "p1"]
+def test_oldest_queued_creation_begins_as_soon_as_the_running_one_ends() -> None:
+    """Only one creation may run at a time here, and the others wait in the order of arrival."""
+    node = requester_with_two_clients(starts=1)
+    node.client_requests("second")
+    node.client_requests("last")
+
+    failure = ms.CreateFailed(Attempt(1, "p1"), "myapp", "users", "insufficient-nodes", detail="")
+    node.receive(failure, sender="p1")
+    effects = node.advance(0)
+
+    assert [request.name for request in effects.sent(ms.CreateRequest)] == ["second"]
+
+
+def test_oldest_queued_creation_begins_once_the_running_one_is_slow() -> None:
+    """A slow creation probably waits for another node and takes no CPU time, so it must not hold up
+    the queue. The node polls the queue to notice that."""
+    node = requester_with_two_clients(starts=1)
+    node.client_requests("second")
+    node.client_requests("last")
+    node.advance(0)
+    assert node.time_until("slot") == limits.ROOM_POLL
+
+    while_it_is_recent = node.advance(limits.START_SHARE - 1)
+    once_it_is_slow = node.advance(1)
+
+    assert not while_it_is_recent.sent(ms.CreateRequest)
+    assert [request.name for request in once_it_is_slow.sent(ms.CreateRequest)] == ["second"]
+
+
+def test_node_that_made_an_offer_joins_that_attempt_until_it_times_out() -> None:
+    """A higher attempt would only void the offers made so far, so p5 sends its request to the
+    coordinator alone. That one may be down, so the usual timeout applies."""
+    node = node_that_has_offered("p5")
+
+    at_the_request = node.client_requests()
+    before_the_timeout = node.advance(limits.COORDINATOR_TIMEOUT - 1)
+    at_the_timeout = node.advance(1)
+
+    assert at_the_request.recipients(ms.CreateRequest) == ["p1"]
+    assert at_the_request.sent_one(ms.CreateRequest).attempt == ATTEMPT
+    assert not before_the_timeout.sent(ms.CreateRequest)
+    assert at_the_timeout.sent_one(ms.CreateRequest).attempt == Attempt(ATTEMPT.n + 1, "p2")
+
+
+def test_node_that_made_an_offer_begins_its_own_attempt_for_another_name() -> None:
+    """Each name has its own attempts, so there is none to join."""
+    node = node_that_has_offered("p5")
+
+    effects = node.client_requests("orders")
+
+    assert effects.recipients(ms.CreateRequest) == [None], "it is broadcast"
+
+
+def test_attempts_rotate_through_the_nodes_that_are_live_and_not_syncing() -> None:
+    """A coordinator that has timed out may be down, so each attempt names the next one. Naming a
+    node that cannot coordinate would waste a timeout."""
+    node = requester_with_two_clients()
+    node.receive_heartbeat("p2", syncing=True)
+    node.peer_goes_down("p3")
+
+    effects = node.advance(2 * limits.COORDINATOR_TIMEOUT)
+    # p5 coordinates the third attempt itself, and moves on only after that round has ended.
+    node.receive(response("superseded", attempt=Attempt(3, "p5"), higher=4), sender="p1")
+    effects += node.advance(limits.COORDINATOR_TIMEOUT)
+
+    attempts = [request.attempt for request in effects.sent(ms.CreateRequest)]
+    assert [attempt.coordinator for attempt in attempts] == ["p4", "p5", "p1"]
 
 
 def test_P10_next_attempt_exceeds_every_attempt_that_superseded_this_one() -> None:
-    trial = requested()
-    for higher in (7, 4):
-        trial.take(comes("p1", ms.CreateSuperseded("myapp", "users", higher)))
-    assert next_attempt(trial) == (8, "p2")
+    """A node that has promised attempt 7 rejects anything lower, whichever notice came last."""
+    node = requester_with_two_clients()
+    node.receive(ms.CreateSuperseded("myapp", "users", higher=7), sender="p1")
+    node.receive(ms.CreateSuperseded("myapp", "users", higher=4), sender="p1")
+
+    before_the_timeout = node.advance(limits.COORDINATOR_TIMEOUT - 1)
+    at_the_timeout = node.advance(1)
+
+    assert not before_the_timeout.sent(ms.CreateRequest)
+    assert at_the_timeout.sent_one(ms.CreateRequest).attempt == Attempt(8, "p2")
 
 
 @pytest.mark.parametrize(
-    ("attempt", "name", "answered", "released"),
+    ("failed", "releases_offer"),
     [
-        (FIRST, "users", True, True),
-        (LATER, "users", True, True),
-        (Attempt(1, "p0"), "users", True, False),
-        (EARLIER, "users", False, False),
-        (FIRST, "other", False, False),
+        pytest.param(Attempt(2, "p2"), True, id="the current attempt"),
+        pytest.param(Attempt(5, "p1"), True, id="higher number"),
+        pytest.param(Attempt(2, "p1"), False, id="same number, lower coordinator"),
     ],
 )
-def test_creation_failure_does_not_end_a_later_attempt(
-    attempt: Attempt, name: str, answered: bool, released: bool
+def test_failure_of_an_attempt_whose_number_is_not_lower_rejects_the_clients(
+    failed: Attempt, releases_offer: bool
 ) -> None:
-    failed = ms.CreateFailed(attempt, "myapp", name, "insufficient-nodes", "")
-    trial = requested().take(comes("p1", failed))
-    assert answers(trial) == ({7: failed.problem, 8: failed.problem} if answered else {})
-    assert (trial.due("request") is None) == answered
-    assert ("offer released" in trial.emitted) == (trial.due("lease") is None) == released
+    """Such a failure is current, so the clients get its error at once. The node's offer ends too,
+    unless it was made to a higher attempt, which may still choose this node."""
+    node = requester_in_attempt_2_of_p2()
+
+    failure = ms.CreateFailed(failed, "myapp", "users", "insufficient-nodes", detail="")
+    effects = node.receive(failure, sender=failed.coordinator)
+
+    assert errors_by_client(effects) == {1: "insufficient-nodes", 2: "insufficient-nodes"}
+    assert ("offer released" in effects.logged) == releases_offer
+    assert (node.time_until("lease") is None) == releases_offer
+    assert node.time_until("request") is None
 
 
-def test_lookup_miss_is_sure_only_if_the_node_stores_no_creation_of_the_name() -> None:
-    def notified(*changes: Change) -> Trial:
-        return moment("p2", "CreateResponse").when(
-            *changes, comes("p1", ms.LookupRequest("t", NAME))
-        )
+@pytest.mark.parametrize(
+    ("failed", "name"),
+    [(Attempt(1, "p1"), "users"), (Attempt(2, "p2"), "orders")],
+    ids=["earlier attempt", "another name"],
+)
+def test_failure_of_another_creation_leaves_the_clients_and_the_offer_alone(
+    failed: Attempt, name: str
+) -> None:
+    """The attempt for which the clients wait may still succeed."""
+    node = requester_in_attempt_2_of_p2()
 
-    stored = promised(FIRST, OTHER, FIRST)
-    for why in (promised(FIRST), both(OTHER_DROPPED, stored)):
-        assert notified(why).first(ms.LookupMiss).sure
-    assert not notified(stored).first(ms.LookupMiss).sure
-    assert not notified(SYNCING).emitted
-    for record in (EXISTING, initial_record(OTHER)):
-        assert notified(knows(record)).emitted == {"RecordUpdate"}
-    two = notified(knows(EXISTING), knows(initial_record(THIRD)))
-    assert two.recipients(ms.RecordUpdate) == ["p1", "p1"]
+    failure = ms.CreateFailed(failed, "myapp", name, "insufficient-nodes", detail="")
+    effects = node.receive(failure, sender=failed.coordinator)
 
-
-def test_name_is_unknown_when_most_nodes_are_sure_or_all_have_responded() -> None:
-    def after(why: Change, **sure: bool) -> Trial:
-        trial = looked_up()
-        token = trial.first(ms.LookupRequest).token
-        for sender, is_sure in sure.items():
-            why(trial.take(comes(sender, ms.LookupMiss(token, is_sure))))
-        return trial
-
-    most = after(AS_IT_IS, p1=True, p3=True)
-    assert (answers(most), most.due("inquiry")) == ({7: "no-such-database"}, None)
-    assert not most.take(given(sender="p4")).emitted
-    assert answers(after(AS_IT_IS, p1=False, p3=False, p4=False, p5=False))
-    assert not answers(after(node(known=("p2", "p3", "p4", "p5")), p1=True, p3=True))
-    few = after(down("p5"), p1=True, p3=False, p4=False)
-    assert few.take(expires("inquiry")).recipients(ms.LookupRequest) == ["p3", "p4", "p5"]
-
-
-def test_lookup_token_is_unique_per_process_and_request() -> None:
-    trials = looked_up(), looked_up(node(process="next")), looked_up().take(given(request=8))
-    assert len({trial.first(ms.LookupRequest).token for trial in trials}) == 3
-
-
-def test_R23_lookup_needs_a_reachable_majority_and_waits_while_the_node_is_syncing() -> None:
-    two = both(down("p4"), down("p5"))
-    assert looked_up(two).emitted == {"LookupRequest"}
-    assert answers(looked_up(two, down("p3"))) == {7: "members-unheard"}
-    assert looked_up(two, down("p3")).due("inquiry") is None
-    waits = looked_up(two, down("p3"), SYNCING)
-    assert (waits.emitted, waits.due("inquiry")) == (set(), limits.INQUIRY_AGAIN)
-    for time, over in ((limits.REQUEST_DEADLINE - 1, False), (1, True)):
-        assert bool(answers(waits.take(given(now=plus(time)), expires("inquiry")))) == over
-
-
-def test_lookup_limit_applies_per_application() -> None:
-    trial = looked_up()
-    for _ in range(limits.INQUIRIES):
-        assert not answers(trial)
-        trial.take(given(request=plus(1)))
-    assert (trial.emitted, trial.first(fx.Answer).problem) == ({"Answer"}, "busy")
-    assert trial.take(given(app="another")).emitted == {"LookupRequest"}
-
-
-def test_record_answers_all_lookups_of_its_name_and_no_others() -> None:
-    trial = looked_up().take(given(request=8)).take(given(request=9, name="other"))
-    trial.take(
-        comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
-    )
-    assert [route.request for route in actions(trial, fx.Route)] == [7, 8]
+    assert effects.is_empty
+    assert node.time_until("request") is not None
+    assert node.time_until("lease") is not None
 
 
 @pytest.mark.parametrize("shortage", ["busy", "max-databases"])
 def test_clients_keep_waiting_if_other_nodes_have_no_room_for_a_creation(shortage: str) -> None:
-    trial = requested().take(comes("p1", ms.CreateFailed(FIRST, "myapp", "users", shortage, "")))
-    assert not answers(trial)
-    assert trial.state.room_waits.keys() == {7, 8}
+    """A lack of CPU time or of slots usually ends in a moment, and many clients never retry."""
+    node = requester_with_two_clients()
+
+    failure = ms.CreateFailed(Attempt(1, "p1"), "myapp", "users", shortage, detail="")
+    effects = node.receive(failure, sender="p1")
+
+    assert not errors_by_client(effects)
+    assert node.state.room_waits.keys() == {1, 2}
+
+
+# --- responding to another node's lookup ----------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("promise", "sure"),
+    [
+        pytest.param(NamePromise(NAME, ATTEMPT), True, id="only a promise"),
+        pytest.param(NamePromise(NAME, ATTEMPT, creation(ATTEMPT), ATTEMPT), False, id="creation"),
+    ],
+)
+def test_lookup_miss_is_sure_only_if_the_node_stores_no_creation_of_the_name(
+    promise: NamePromise, sure: bool
+) -> None:
+    """A stored creation may have become final elsewhere, whereas a promise creates nothing."""
+    node = ready_node("p5", promise)
+
+    effects = node.receive(ms.LookupRequest("token", NAME), sender="p1")
+
+    assert effects.sent_one(ms.LookupMiss).sure == sure
+
+
+def test_lookup_miss_is_sure_if_the_stored_creation_was_dropped() -> None:
+    """A dropped database never comes back, so its creation leaves no doubt about the name."""
+    stored = creation(ATTEMPT)
+    node = ready_node("p5", NamePromise(NAME, ATTEMPT, stored, ATTEMPT))
+    node.receive(ms.Dropped(stored.incarnation), sender="p3")
+
+    effects = node.receive(ms.LookupRequest("token", NAME), sender="p1")
+
+    assert effects.sent_one(ms.LookupMiss).sure
+
+
+def test_syncing_node_does_not_report_a_name_as_unknown() -> None:
+    """It cannot tell a name that does not exist from one that it has not heard of."""
+    node = syncing_node("p5")
+
+    effects = node.receive(ms.LookupRequest("token", NAME), sender="p1")
+
+    assert effects.is_empty
+
+
+def test_node_responds_to_a_lookup_with_the_record_if_it_has_one() -> None:
+    """The sender has missed the creation, and needs the record to serve its client."""
+    node = ready_node("p5", EXISTING)
+
+    effects = node.receive(ms.LookupRequest("token", NAME), sender="p1")
+
+    assert effects.messages == [("p1", ms.RecordUpdate(EXISTING))]
+
+
+def test_node_responds_to_a_lookup_with_both_records_if_the_name_has_two_databases() -> None:
+    """That can happen after a cluster was split. With both records, the sender picks the same
+    winner as every other node."""
+    node = ready_node("p5", EXISTING)
+    node.receive(ms.RecordUpdate(initial_record(creation(ATTEMPT))), sender="p3")
+
+    effects = node.receive(ms.LookupRequest("token", NAME), sender="p1")
+
+    assert effects.recipients(ms.RecordUpdate) == ["p1", "p1"]
+
+
+# --- looking up a name ----------------------------------------------------------------------------
+
+
+def test_R23_lookup_ends_once_a_majority_is_sure_that_the_name_is_unknown() -> None:
+    """A majority stores each creation, so one of these three would know of it. The client is
+    answered only once, and no request is repeated afterwards."""
+    node = ready_node("p5")
+    token = node.client_requests(creates=False).sent_one(ms.LookupRequest).token
+
+    after_p1 = node.receive(ms.LookupMiss(token, sure=True), sender="p1")
+    after_p2 = node.receive(ms.LookupMiss(token, sure=True), sender="p2")
+    afterwards = node.receive(ms.LookupMiss(token, sure=True), sender="p3")
+    afterwards += node.advance(limits.INQUIRY_AGAIN)
+
+    assert not errors_by_client(after_p1)
+    assert errors_by_client(after_p2) == {1: "no-such-database"}
+    assert afterwards.is_empty
+
+
+def test_R23_lookup_ends_once_all_nodes_have_responded_even_if_they_are_not_sure() -> None:
+    """They have stored a creation, but it has never begun if no node has its record."""
+    node = ready_node("p5")
+    token = node.client_requests(creates=False).sent_one(ms.LookupRequest).token
+    for peer in ("p1", "p2", "p3"):
+        node.receive(ms.LookupMiss(token, sure=False), sender=peer)
+
+    effects = node.receive(ms.LookupMiss(token, sure=False), sender="p4")
+
+    assert errors_by_client(effects) == {1: "no-such-database"}
+
+
+def test_R23_lookup_does_not_count_a_node_that_was_retired_after_its_response() -> None:
+    """The majority is counted over the four nodes that are left, so p5 needs two of the others."""
+    node = ready_node("p5")
+    token = node.client_requests(creates=False).sent_one(ms.LookupRequest).token
+    node.receive(ms.LookupMiss(token, sure=True), sender="p1")
+    node.receive_heartbeat("p2", retired=("p1",))
+
+    after_p2 = node.receive(ms.LookupMiss(token, sure=True), sender="p2")
+    after_p3 = node.receive(ms.LookupMiss(token, sure=True), sender="p3")
+
+    assert not errors_by_client(after_p2)
+    assert errors_by_client(after_p3) == {1: "no-such-database"}
+
+
+def test_R23_lookup_is_repeated_to_all_nodes_that_are_not_sure_yet() -> None:
+    """Those that have stored a creation may get its record, and the node that is down may know the
+    database. So the responses of all live nodes do not end the lookup."""
+    node = ready_node("p5")
+    node.peer_goes_down("p4")
+    token = node.client_requests(creates=False).sent_one(ms.LookupRequest).token
+    node.receive(ms.LookupMiss(token, sure=True), sender="p1")
+    node.receive(ms.LookupMiss(token, sure=False), sender="p2")
+    node.receive(ms.LookupMiss(token, sure=False), sender="p3")
+
+    effects = node.advance(limits.INQUIRY_AGAIN)
+
+    assert effects.recipients(ms.LookupRequest) == ["p2", "p3", "p4"]
+
+
+def test_lookup_token_is_unique_per_process_and_request() -> None:
+    """A late response to an earlier lookup must not match, and request ids begin anew after a
+    restart."""
+    node = ready_node("p5")
+
+    first = node.step(ip.DatabaseRequest, request=1, app="myapp", name="users", creates=False)
+    second = node.step(ip.DatabaseRequest, request=2, app="myapp", name="users", creates=False)
+    node.boot_and_sync()
+    third = node.step(ip.DatabaseRequest, request=1, app="myapp", name="users", creates=False)
+
+    tokens = {effects.sent_one(ms.LookupRequest).token for effects in (first, second, third)}
+    assert len(tokens) == 3
+
+
+def test_R23_lookup_begins_while_a_bare_majority_is_live() -> None:
+    """Three of five nodes can still confirm that the name is unknown."""
+    node = ready_node("p5")
+    node.peer_goes_down("p1")
+    node.peer_goes_down("p2")
+
+    effects = node.client_requests(creates=False)
+
+    assert effects.sent(ms.LookupRequest)
+    assert not errors_by_client(effects)
+
+
+def test_R23_lookup_fails_at_once_without_a_live_majority() -> None:
+    """The nodes that are down may have the database, so the error must not be
+    ``no-such-database``."""
+    node = ready_node("p5")
+    for peer in ("p1", "p2", "p3"):
+        node.peer_goes_down(peer)
+
+    effects = node.client_requests(creates=False)
+
+    assert errors_by_client(effects) == {1: "members-unheard"}
+    assert node.advance(limits.INQUIRY_AGAIN).is_empty
+
+
+def test_R23_lookup_on_a_syncing_node_only_waits_until_the_request_deadline() -> None:
+    """The node has just booted, and has heard from no peer. It may not know yet how many nodes
+    exist, so it neither counts a majority nor gives up early."""
+    node = ScriptedNode("p5")
+    node.boot()
+
+    at_the_request = node.client_requests(creates=False)
+    assert node.time_until("inquiry") == limits.INQUIRY_AGAIN
+    before_the_deadline = node.advance(limits.REQUEST_DEADLINE - 1)
+    at_the_deadline = node.advance(1)
+
+    assert at_the_request.is_empty
+    assert not errors_by_client(before_the_deadline)
+    assert errors_by_client(at_the_deadline) == {1: "members-unheard"}
+
+
+def test_lookup_limit_applies_per_application() -> None:
+    """Each lookup sends messages to all nodes, so their number is bounded. One application must not
+    use up the lookups of the others."""
+    node = ready_node("p5")
+    for _ in range(limits.INQUIRIES):
+        assert not errors_by_client(node.client_requests(creates=False))
+
+    same_application = node.client_requests(creates=False)
+    other_application = node.client_requests(app="another", creates=False)
+
+    assert same_application.action(fx.Answer).problem == "busy"
+    assert not same_application.sent(ms.LookupRequest)
+    assert other_application.sent(ms.LookupRequest)
+    assert not errors_by_client(other_application)
+
+
+def test_record_ends_all_lookups_of_its_name_and_no_others() -> None:
+    """The database exists, so its clients are routed to its members. The record says nothing about
+    another name."""
+    node = ready_node("p5")
+    node.client_requests("users", creates=False)
+    node.client_requests("users", creates=False)
+    node.client_requests("orders", creates=False)
+
+    effects = node.receive(ms.RecordUpdate(EXISTING), sender="p3")
+
+    assert [route.request for route in effects.actions(fx.Route)] == [1, 2]
+    assert not errors_by_client(effects)

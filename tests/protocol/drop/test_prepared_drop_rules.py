@@ -1,4 +1,10 @@
-"""What a member stores when it prepares a drop, and how an interrupted drop ends (R8)."""
+"""What a member stores when it prepares a drop, and how an interrupted drop ends (R8).
+
+The database has the members p1, p2 and p3. An operator orders the drop at p4, under a negative
+request id, and p1 coordinates it in ``DROP_EPOCH``. A member *prepares* the drop by stopping its
+rqlited and storing that, and its status then says ``withdrawn``. The drop takes effect when p1
+broadcasts ``Dropped``. A record of a later epoch aborts it.
+"""
 
 from __future__ import annotations
 
@@ -7,147 +13,299 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.state.node import OrphanedData
-from protocol.state.rounds import DropRound
 from protocol.wire import messages as ms
-from protocol.wire.records import Seal
-from tests.protocol import stories
-from tests.protocol.circumstances import DISCARDED, comes, down, exits, prepare_drop, recorded
-from tests.protocol.creations import NAME, OTHER, OTHER_DROPPED
-from tests.protocol.moments import Change, Trial, both, but, database, given, node, plus
-from tests.protocol.steps import (
-    answers,
-    at,
-    candidate,
-    expires,
-    promises,
-    record_update,
-    rows,
-    voter,
+from protocol.wire import rows
+from protocol.wire.records import Record, Seal
+from tests.protocol.drop.states import (
+    DROP_EPOCH,
+    OUTCOME_TIMEOUT_OF_P2,
+    coordinator_that_prepared_a_drop,
+    fresh_prepare,
+    member_that_is_stopping_for_a_drop,
+    member_that_prepared_a_drop,
+    record_written_by_p3,
+)
+from tests.protocol.samples import DATABASE, EPOCH, record
+from tests.protocol.states import (
+    SLEEP_EPOCH,
+    draining_member,
+    hibernating_member,
+    member_that_voted_to_sleep,
+    ready_node,
+    serving_member,
 )
 
+SEAL = Seal(EPOCH, applied=7)
 
-def prepared(*changes: Change) -> Trial:
-    return at(stories.dropped, "p2", "DropPrepared").when(*changes)
-
-
-def test_R8_completed_drop_answers_all_waiting_operators() -> None:
-    trial = at(stories.dropped, "p4", "DropRequest").when(given(request=7)).take(given(request=8))
-    trial.take(comes("p1", ms.Dropped(trial.given.incarnation)))
-    assert (answers(trial), trial.due("drop")) == ({7: None, 8: None}, None)
+# --- preparing ------------------------------------------------------------------------------------
 
 
 def test_stopped_member_stores_each_prepared_drop_and_reports_it_at_once() -> None:
-    trial = prepared()
-    trial.take(prepare_drop("p3", 9))
-    assert rows(trial)["withdrawn"].epoch == trial.first(ms.DropPrepared).epoch == 9
-    assert trial.take().recipients(ms.DropPrepared) == ["p3"]
+    """p3 has taken over the drop, and the member has no rqlited to wait for. It reports again if
+    the message is repeated, because its first report may have been lost."""
+    node = member_that_prepared_a_drop("p2")
+
+    first = node.receive(fresh_prepare(node, epoch=9), sender="p3")
+    repeated = node.receive(fresh_prepare(node, epoch=9), sender="p3")
+
+    assert first.stored(rows.PreparedDrop) == [rows.PreparedDrop(DATABASE, epoch=9)]
+    assert first.messages == repeated.messages == [("p3", ms.DropPrepared(DATABASE, epoch=9))]
 
 
 def test_prepared_drop_cancels_a_pending_sleep_and_its_timers() -> None:
-    trial = at(stories.falls_asleep, "p2", on=ms.SleepProposal).when()
-    incarnation = trial.replica.incarnation
-    trial.take(prepare_drop("p3", 9))
-    assert not trial.replica.closing
-    assert [kind for kind, key in trial.state.timers.names() if key == incarnation] == ["prepared"]
+    """The sleep's deadline would otherwise reopen the gate of a replica that has to stay
+    stopped."""
+    node = draining_member("p2")
 
+    node.receive(fresh_prepare(node, epoch=SLEEP_EPOCH + 1), sender="p3")
 
-def test_drop_waits_for_a_down_member_but_not_for_a_candidate() -> None:
-    known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
-    known.even_if(candidate("p4"))
-    known.unless(both(voter("p4"), down("p4")))
-
-
-def test_interrupted_drop_resumes_if_a_majority_has_prepared_it() -> None:
-    trial = prepared().take(expires("prepared"))
-    assert trial.due("prepared")
-    trial.take(promises("p3", "withdrawn", slept=trial.replica.drop.epoch))
-    solicit = trial.first(ms.PrepareDrop)
-    assert (
-        trial.take(comes("p3", ms.DropPrepared(solicit.incarnation, solicit.epoch))).due("prepared")
-        == limits.LEASE
-    )
-
-
-@pytest.mark.parametrize(
-    ("phase", "state", "expected"),
-    [
-        ("hibernating", "hibernating", ("hibernating", Seal(1, 7))),
-        ("hibernating", "waking", ("active", None)),
-        ("quarantined", "active", ("quarantined", None)),
-    ],
-)
-def test_aborted_drop_keeps_the_phase_unless_a_member_has_woken(
-    phase: str, state: str, expected: tuple[str, Seal | None]
-) -> None:
-    trial = prepared(recorded(phase=phase, seal=Seal(1, 7))).take(expires("prepared"))
-    trial.take(promises("p1", state)).take(promises("p3", "hibernating"))
-    record = trial.first(ms.RecordUpdate).record
-    assert (record.phase, record.seal) == expected
-    assert "PrepareDrop" not in trial.emitted
-
-
-def test_aborted_drop_leaves_no_state_behind() -> None:
-    trial = prepared().take(
-        record_update(), database(drop__round=DropRound(2, set()), error="dropped?")
-    )
-    assert (rows(trial)["withdrawn"], trial.due("prepared")) == (None, None)
-    assert (trial.replica.drop.epoch, trial.replica.drop.round, trial.replica.error) == (
-        0,
-        None,
-        "",
-    )
-    for why in (database(process__state="stopping"), DISCARDED):
-        assert prepared().take(record_update(), why).replica.drop.epoch
-
-
-def test_clients_waiting_for_a_dropped_database_trigger_a_new_creation() -> None:
-    trial = at(stories.dropped, "p2", on=ms.Dropped).when(database(waiters=[7]))
-    assert trial.emitted >= {"CreateRequest", "RemoveReplica"}
-    assert not answers(trial)
+    assert node.replica.sleep.stage == "awake"
+    assert [kind for kind, key in node.state.timers.names() if key == DATABASE] == ["prepared"]
 
 
 def test_prepared_drop_cancels_the_doubt_timer_of_a_stopped_replica() -> None:
-    """The doubt timer would otherwise start a replica that has promised to stay stopped."""
-    trial = at(stories.falls_asleep, "p2", on=ip.ProcessExited).when()
-    assert trial.due("doubt")
-    trial.take(prepare_drop("p3", 9))
-    assert trial.due("doubt") is None
+    """That timer restarts a member whose sleep no record confirms, but this one has now promised to
+    stay stopped."""
+    node = member_that_voted_to_sleep("p2")
+    node.receive(ms.SleepCommit(DATABASE, SLEEP_EPOCH, index=-1), sender="p1")
+    node.rqlited_exits("stopped")
+    assert node.time_until("doubt") is not None
+
+    node.receive(fresh_prepare(node, epoch=SLEEP_EPOCH + 1), sender="p3")
+
+    assert node.time_until("doubt") is None
+
+
+# --- completing -----------------------------------------------------------------------------------
+
+
+def test_drop_does_not_wait_for_a_candidate() -> None:
+    """A candidate has not joined the Raft group, so it cannot lead and serve reads."""
+    node = coordinator_that_prepared_a_drop(candidates=("p4",))
+    node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender="p2")
+
+    effects = node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender="p3")
+
+    assert effects.sent(ms.Dropped)
+
+
+def test_drop_waits_for_the_lease_of_a_member_that_is_down() -> None:
+    """p4 may only be cut off, and still serve reads as the leader."""
+    node = coordinator_that_prepared_a_drop(members=("p1", "p2", "p3", "p4"))
+    node.peer_goes_down("p4")
+    node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender="p2")
+
+    at_once = node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender="p3")
+    after_the_lease = node.advance(limits.LEASE)
+
+    assert not at_once.sent(ms.Dropped)
+    assert after_the_lease.sent(ms.Dropped)
+
+
+@pytest.mark.parametrize(
+    ("reporting", "is_dropped"), [("p2", True), ("p4", False)], ids=["a member", "the candidate"]
+)
+def test_candidate_does_not_count_towards_the_majority_of_a_drop(
+    reporting: str, is_dropped: bool
+) -> None:
+    """A candidate has no vote in Raft. With only p1 and p4 stopped, p2 and p3 could still write."""
+    node = coordinator_that_prepared_a_drop(candidates=("p4",))
+
+    node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender=reporting)
+    within_a_lease = node.advance(limits.LEASE)
+    at_the_deadline = node.advance(2 * limits.PROMISE_WINDOW - limits.LEASE)
+
+    assert bool(within_a_lease.sent(ms.Dropped)) == is_dropped
+    assert not within_a_lease.sent(ms.PromiseRequest)
+    assert bool(at_the_deadline.sent(ms.PromiseRequest)) != is_dropped
+
+
+def test_interrupted_drop_resumes_if_a_majority_has_prepared_it() -> None:
+    """p1 may have announced the drop before it was cut off, so p2 has to finish it."""
+    node = member_that_prepared_a_drop("p2")
+    epoch = node.advance(OUTCOME_TIMEOUT_OF_P2).sent_one(ms.PromiseRequest).epoch
+    prepared = ms.ReplicaStatus(DATABASE, epoch, "withdrawn", slept=DROP_EPOCH)
+
+    granted = node.receive(ms.PromiseResponse(DATABASE, epoch, True, prepared), sender="p3")
+    node.receive(ms.DropPrepared(DATABASE, epoch), sender="p3")
+    after_the_lease = node.advance(limits.LEASE)
+
+    assert granted.sent_one(ms.PrepareDrop).epoch == epoch
+    assert after_the_lease.sent(ms.Dropped)
+
+
+@pytest.mark.parametrize(
+    ("retired", "is_dropped"),
+    [(("p1", "p2"), True), (("p1",), False)],
+    ids=["both are retired", "p2 may come back"],
+)
+def test_drop_skips_agreement_only_if_most_members_are_retired(
+    retired: tuple[str, ...], is_dropped: bool
+) -> None:
+    """A database without a majority can never serve or agree again, so the operator's order
+    suffices. A member that is only down may still be serving."""
+    node = ready_node("p4", record())
+    node.peer_goes_down("p1")
+    node.peer_goes_down("p2")
+    for peer in retired:
+        node.step(ip.Retire, -1, peer)
+
+    effects = node.step(ip.DropDatabase, -2, DATABASE)
+
+    assert bool(effects.sent(ms.Dropped)) == is_dropped
+
+
+def test_R8_completed_drop_answers_all_waiting_operators() -> None:
+    """Both have ordered the same drop, and its request need not be repeated any more."""
+    node = ready_node("p4", record())
+    node.step(ip.DropDatabase, -1, DATABASE)
+    node.step(ip.DropDatabase, -2, DATABASE)
+
+    effects = node.receive(ms.Dropped(DATABASE), sender="p1")
+
+    answers = [(answer.request, answer.problem) for answer in effects.actions(fx.Answer)]
+    assert answers == [(-1, None), (-2, None)]
+    assert node.time_until("drop") is None
+
+
+def test_client_waiting_for_a_dropped_database_triggers_a_new_creation() -> None:
+    """The client wants the name and not this incarnation, so it gets no error."""
+    node = member_that_prepared_a_drop("p2")
+    node.client_requests()
+
+    effects = node.receive(ms.Dropped(DATABASE), sender="p1")
+
+    assert effects.actions(fx.RemoveReplica)
+    assert effects.sent_one(ms.CreateRequest).name == "users"
+    assert not effects.actions(fx.Answer)
 
 
 def test_repeated_drop_removes_the_orphaned_data_of_the_database() -> None:
-    left = node(orphans={OTHER.incarnation: OrphanedData(NAME, 0)})
-    trial = at(stories.dropped, "p4", "DropRequest").when(
-        OTHER_DROPPED, left, given(incarnation=OTHER.incarnation, request=7)
+    """The scan has found data of a dropped database, which would otherwise stay for a grace period.
+    An undrop finds the data only after it is given up."""
+    node = ready_node("p4")
+    node.receive(ms.Dropped(DATABASE), sender="p1")
+    node.step(ip.DataFound, places=(("myapp_users", DATABASE),))
+
+    effects = node.step(ip.DropDatabase, -1, DATABASE)
+
+    assert effects.action(fx.RemoveReplica) == fx.RemoveReplica("myapp_users", DATABASE)
+    assert (effects.action(fx.Answer).request, effects.action(fx.Answer).problem) == (-1, None)
+
+
+# --- aborting -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("stored", "state_of_p1", "phase", "seal"),
+    [
+        pytest.param(record(seal=SEAL), "hibernating", "hibernating", SEAL, id="all still sleep"),
+        pytest.param(record(seal=SEAL), "waking", "active", None, id="p1 has woken"),
+        pytest.param(record(phase="quarantined"), "active", "quarantined", None, id="quarantined"),
+    ],
+)
+def test_record_that_aborts_a_drop_keeps_the_phase_unless_a_member_has_woken(
+    stored: Record, state_of_p1: str, phase: str, seal: Seal | None
+) -> None:
+    """Only p2 has prepared the drop, so it aborts it. A seal proves that nothing has run since the
+    sleep, so it cannot outlast a wake, and only an operator ends a quarantine."""
+    node = hibernating_member("p2", stored)
+    node.receive(fresh_prepare(node), sender="p1")
+    epoch = node.advance(OUTCOME_TIMEOUT_OF_P2).sent_one(ms.PromiseRequest).epoch
+    status_of_p1 = ms.ReplicaStatus(DATABASE, epoch, state_of_p1)
+    status_of_p3 = ms.ReplicaStatus(DATABASE, epoch, "hibernating")
+
+    node.receive(ms.PromiseResponse(DATABASE, epoch, True, status_of_p1), sender="p1")
+    effects = node.receive(ms.PromiseResponse(DATABASE, epoch, True, status_of_p3), sender="p3")
+
+    written = effects.sent_one(ms.RecordUpdate).record
+    assert (written.phase, written.seal) == (phase, seal)
+    assert not effects.sent(ms.PrepareDrop)
+
+
+@pytest.mark.parametrize(
+    ("phase", "epoch", "state"),
+    [
+        pytest.param("active", DROP_EPOCH, "dropping", id="the drop's own epoch"),
+        pytest.param("active", DROP_EPOCH + 1, "waking", id="a later epoch, active"),
+        pytest.param("hibernating", DROP_EPOCH + 1, "hibernating", id="a later epoch, asleep"),
+    ],
+)
+def test_only_a_record_of_a_later_epoch_aborts_a_prepared_drop(
+    phase: str, epoch: int, state: str
+) -> None:
+    """Only the holder of a later epoch can have found that no majority has prepared the drop. The
+    member then does what the record says."""
+    node = member_that_prepared_a_drop("p2")
+
+    node.receive(ms.RecordUpdate(record_written_by_p3(phase=phase, epoch=epoch)), sender="p3")
+
+    assert node.replica.state == state
+
+
+def test_aborted_drop_wakes_a_hibernating_database_for_a_waiting_client() -> None:
+    """The client has arrived during the drop, when no wake could begin."""
+    node = member_that_prepared_a_drop("p2")
+    node.client_requests()
+
+    asleep = record_written_by_p3(phase="hibernating", epoch=DROP_EPOCH + 1)
+    effects = node.receive(ms.RecordUpdate(asleep), sender="p3")
+
+    assert effects.sent(ms.WakeIntent)
+
+
+def test_member_resumes_after_an_aborted_drop_only_when_its_rqlited_has_exited() -> None:
+    """Two processes must never share a directory."""
+    node = member_that_is_stopping_for_a_drop("p2")
+
+    node.receive(
+        ms.RecordUpdate(record_written_by_p3(phase="active", epoch=DROP_EPOCH + 1)), sender="p3"
     )
-    assert (trial.first(fx.RemoveReplica), answers(trial)) == (
-        fx.RemoveReplica(NAME, OTHER.incarnation),
-        {7: None},
-    )
+    assert node.replica.drop.epoch == DROP_EPOCH
+
+    assert node.rqlited_exits("stopped").actions(fx.Start)
 
 
-def test_drop_skips_agreement_only_if_most_members_are_retired() -> None:
-    queries = at(stories.dropped, "p4", "DropRequest")
-    assert "Dropped" in queries.when(node(retired={"p1", "p2"})).emitted
-    assert "Dropped" not in queries.when(node(retired={"p1"}), down("p1"), down("p2")).emitted
+def test_aborted_drop_leaves_no_row_round_or_deadline_behind() -> None:
+    """A late report must not complete the drop, and a restart must not find it prepared."""
+    node = coordinator_that_prepared_a_drop()
+
+    effects = node.receive(ms.RecordUpdate(record_written_by_p3(epoch=DROP_EPOCH + 1)), sender="p3")
+
+    assert effects.deleted_keys == [f"withdrawn/{DATABASE}"]
+    assert (node.replica.drop.epoch, node.replica.drop.round) == (0, None)
+    assert node.time_until("prepared") is None
 
 
-def test_record_update_keeps_the_failure_count_when_no_drop_is_prepared() -> None:
-    trial = at(stories.woken, "p2", on=ip.ProcessReady).when(exits())
-    assert trial.take(record_update(phase="active")).replica.process.failures == 1
+def test_aborted_drop_clears_the_error_that_its_outcome_is_unknown() -> None:
+    """The status would otherwise go on reporting a drop that is over."""
+    node = member_that_prepared_a_drop("p2")
+    node.advance(2 * OUTCOME_TIMEOUT_OF_P2)
+    assert node.replica.error
+
+    node.receive(ms.RecordUpdate(record_written_by_p3(epoch=20)), sender="p3")
+
+    assert not node.replica.error
 
 
-def test_candidate_does_not_count_towards_the_majority_of_a_drop() -> None:
-    def with_candidate() -> Trial:
-        known = at(stories.dropped, "p1", "Dropped", ms.DropPrepared)
-        return known.when(
-            candidate("p4"),
-            database(drop__round=but(prepared={"p1"})),
-            given(sender="p4", now=plus(1)),
-        )
+def test_aborted_drop_resets_the_count_of_failed_runs() -> None:
+    """The count sets the backoff of the next start, which is no retry of the run that crashed."""
+    node = serving_member("p2")
+    node.rqlited_exits("crashed")
+    node.receive(fresh_prepare(node, epoch=9), sender="p1")
+    node.rqlited_exits("stopped")
+    assert node.replica.process.failures == 1
 
-    assert with_candidate().due("prepared") != limits.LEASE
-    assert "Dropped" not in with_candidate().take(expires("prepared")).emitted
-    most = with_candidate().take(given(sender="p2"))
-    assert most.due("prepared") == limits.LEASE
-    assert most.take(expires("prepared")).emitted & {"Dropped", "PromiseRequest"} == {"Dropped"}
+    node.receive(ms.RecordUpdate(record_written_by_p3(epoch=10)), sender="p3")
+
+    assert node.replica.process.failures == 0
+
+
+def test_record_update_keeps_the_count_of_failed_runs_when_no_drop_is_prepared() -> None:
+    """Otherwise each new record would end the backoff of an rqlited that keeps crashing."""
+    node = serving_member("p2")
+    node.rqlited_exits("crashed")
+
+    node.receive(ms.RecordUpdate(record_written_by_p3(phase="active", epoch=10)), sender="p3")
+
+    assert node.replica.process.failures == 1

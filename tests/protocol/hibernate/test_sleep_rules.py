@@ -1,326 +1,452 @@
-"""The conditions for each step of a sleep, and for a read during the sleep (P30–P35)."""
+"""When a database becomes idle, and when it may be read during its sleep (P30, P34, P35, R4, R39).
+
+The database has the members p1, p2 and p3, while p4 and p5 have no replica. p1 leads the Raft group
+and coordinates. An *idle check* probes rqlited, and decides when the probe returns.
+
+``SEALED`` is the record of a sleep that was sealed in ``EPOCH``. Before a worker may read the
+sealed file, its node sends a ``CurrentRequest``, and a majority must confirm that it still sleeps.
+A *stamp* is the version of a list of members, and ``STAMP`` that of the present list.
+"""
 
 from __future__ import annotations
+
+import pytest
 
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
-from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
-from protocol.wire.records import Preference, Stamp
-from tests.protocol import stories
-from tests.protocol.circumstances import (
-    CLOSING,
-    HOUR,
-    OTHER_EPOCHS,
-    OUTBID,
-    SYNCING,
-    UNKNOWN,
-    comes,
-    down,
-    hibernation,
-    instead,
-    passes,
-    recorded,
+from protocol.wire import rows
+from protocol.wire.records import Preference, Seal, Stamp
+from tests.protocol.driver import WORKER, ScriptedNode
+from tests.protocol.hibernate.states import (
+    INDEX,
+    NEWER_STAMP,
+    STAMP,
+    UNKNOWN_DATABASE,
+    granted_promise,
+    idle_member_whose_rqlited_is_stopping,
+    snapshotting_member,
+    stopping_member,
 )
-from tests.protocol.moments import (
-    Moment,
-    ago,
-    both,
-    but,
-    database,
-    given,
-    message_with,
-    node,
-    plus,
+from tests.protocol.samples import DATABASE, EPOCH, member_rows, record
+from tests.protocol.states import (
+    SLEEP_EPOCH,
+    draining_member,
+    hibernating_member,
+    idle_member,
+    ready_node,
+    serving_member,
+    waking_member,
 )
-from tests.protocol.solo import Solo
+
+SEALED = record(seal=Seal(EPOCH, INDEX))
+ALWAYS_AWAKE = record(phase="active", preference=Preference(1, "s1", sleep_after=0))
+
+# --- idleness -------------------------------------------------------------------------------------
 
 
-def moment(member: str, effect: str = "", on: type = object) -> Moment:
-    return Moment(stories.falls_asleep, member, effect, on)
+def test_P30_member_reports_idleness_once_unused_for_its_timeout_and_keeps_checking() -> None:
+    """The update can be lost, so it is repeated with four checks in each timeout."""
+    node = serving_member("p2")
+    node.advance(node.config.hibernation_timeout - 1)
+
+    too_early = node.probe_returns()
+    node.advance(1)
+    at_the_timeout = node.probe_returns()
+
+    assert not too_early.sent(ms.IdleUpdate)
+    assert at_the_timeout.sent_one(ms.IdleUpdate).idle
+    assert "database idle" in at_the_timeout.logged
+    assert node.time_until("idle") == node.config.hibernation_timeout // 4
 
 
-NO_SUCH_ROUND = (*OTHER_EPOCHS, UNKNOWN, database(sleep__round=None), given(sender="p4"))
-COMMITTED = database(sleep__round=but(committed=True))
-NO_VOTE = hibernation("reset")
+def test_P30_idle_check_whose_probe_fails_is_repeated_soon() -> None:
+    """The decision needs rqlited's status, because its size and voters may keep it awake."""
+    node = serving_member("p2")
+    node.advance(node.config.hibernation_timeout)
+
+    node.probe_returns(ok=False)
+
+    assert node.replica.state == "active"
+    assert node.time_until("idle") == limits.PROBE_RETRY
 
 
-def test_P30_database_becomes_idle_when_unused_for_its_timeout() -> None:
-    idle = moment("p2", "database idle")
-    lately, never = database(last_used=ago(2 * SECOND)), recorded(preference=Preference(1, "", 0))
-    requested = database(requested_until=ago(-SECOND))
-    idle.unless(
-        lately,
-        never,
-        given(ok=False),
-        database(in_flight={1: 1}),
-        both(requested, database(idle_after=HOUR)),
+def test_P30_query_that_outlasts_the_timeout_keeps_the_member_active() -> None:
+    """A sleep would cut that query off."""
+    node = serving_member("p2")
+    node.worker_reports_queries(in_flight=1)
+    node.advance(node.config.hibernation_timeout)
+
+    node.probe_returns()
+
+    assert node.replica.state == "active"
+
+
+def test_P30_idle_member_takes_back_its_update_if_a_check_finds_a_query_in_flight() -> None:
+    """The coordinator would otherwise propose a sleep that this member cannot drain for."""
+    node = idle_member("p2")
+    node.worker_acks_gate(in_flight=1)
+    node.advance(node.config.hibernation_timeout // 4)
+
+    effects = node.probe_returns()
+
+    assert not effects.sent_one(ms.IdleUpdate).idle
+
+
+def test_P30_idle_time_of_a_sleep_request_replaces_the_timeout() -> None:
+    """The request says for how long the database must be unused, even if that is longer."""
+    node = serving_member("p2")
+    timeout = node.config.hibernation_timeout
+    node.advance(timeout)
+    node.receive(ms.SleepRequest(DATABASE, idle=2 * timeout), sender="p1")
+
+    node.probe_returns()
+
+    assert node.replica.state == "active"
+
+
+@pytest.mark.parametrize(
+    ("idle", "checks"), [(0, True), (SECOND, False)], ids=["an operator", "an eviction"]
+)
+def test_R4_always_awake_database_heeds_only_an_operators_request_to_sleep(
+    idle: int, checks: bool
+) -> None:
+    """Its timeout of 0 means that it never hibernates by itself, even if its slot is needed."""
+    node = serving_member("p2", ALWAYS_AWAKE)
+
+    effects = node.receive(ms.SleepRequest(DATABASE, idle), sender="p1")
+
+    assert bool(effects.actions(fx.Probe)) == checks
+
+
+@pytest.mark.parametrize(
+    ("delay", "state", "next_check"),
+    [(limits.SLEEP_ORDER - 1, "idle", limits.PROBE_RETRY), (limits.SLEEP_ORDER, "active", None)],
+    ids=["valid", "expired"],
+)
+def test_R4_always_awake_database_becomes_idle_only_while_an_operators_request_is_valid(
+    delay: int, state: str, next_check: int | None
+) -> None:
+    """It has no timeout of its own. Nobody repeats the request, so the idle member checks again
+    soon, in case its update is lost."""
+    node = serving_member("p2", ALWAYS_AWAKE)
+    node.receive(ms.SleepRequest(DATABASE, idle=0), sender="p1")
+    node.advance(delay)
+
+    node.probe_returns()
+
+    assert node.replica.state == state
+    assert node.time_until("idle") == next_check
+
+
+@pytest.mark.parametrize("database", [DATABASE, UNKNOWN_DATABASE], ids=["draining", "unknown"])
+def test_sleep_request_causes_no_idle_check_of_a_draining_or_unknown_database(
+    database: str,
+) -> None:
+    """A sleep is already being prepared, or there is no replica to check."""
+    node = draining_member("p2")
+
+    assert node.receive(ms.SleepRequest(database, idle=0), sender="p1").is_empty
+
+
+def test_sleep_request_causes_no_idle_check_of_a_stopping_rqlited() -> None:
+    """A process that has got SIGTERM cannot be probed, and could not vote."""
+    node = idle_member_whose_rqlited_is_stopping("p2")
+
+    assert node.receive(ms.SleepRequest(DATABASE, idle=0), sender="p1").is_empty
+
+
+def test_sleep_request_causes_no_idle_check_of_a_member_that_is_waking() -> None:
+    """The query has cancelled the stop. rqlited still runs, but has to serve that query first."""
+    node = snapshotting_member("p2")
+    node.client_requests()
+
+    assert node.receive(ms.SleepRequest(DATABASE, idle=0), sender="p1").is_empty
+
+
+def test_P54_idle_member_turns_to_the_next_coordinator_once_if_the_first_has_no_data() -> None:
+    """A member without a replica does not coordinate, so the updates that p1 got are wasted."""
+    node = idle_member("p3")
+
+    first = node.receive(ms.ReplicaStatus(DATABASE, promised=0, state="absent"), sender="p1")
+    repeated = node.receive(ms.ReplicaStatus(DATABASE, promised=0, state="absent"), sender="p1")
+
+    assert first.recipients(ms.IdleUpdate) == ["p2"]
+    assert not repeated.sent(ms.IdleUpdate)
+
+
+def test_P54_active_member_sends_the_next_coordinator_no_idle_update() -> None:
+    """It is not idle, whoever coordinates."""
+    node = serving_member("p3")
+
+    effects = node.receive(ms.ReplicaStatus(DATABASE, promised=0, state="absent"), sender="p1")
+
+    assert not effects.sent(ms.IdleUpdate)
+
+
+def test_P54_member_that_coordinates_a_sleep_sends_no_idle_update() -> None:
+    """p2 has proposed a sleep while p1 was down. An update could make p1 begin a competing one."""
+    node = serving_member("p2")
+    node.peer_goes_down("p1")
+    node.advance(node.config.hibernation_timeout)
+    node.probe_returns()
+    node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p3")
+    assert node.receive(granted_promise(SLEEP_EPOCH), sender="p3").sent(ms.SleepProposal)
+    node.receive_heartbeat("p1")
+
+    effects = node.receive(ms.ReplicaStatus(DATABASE, promised=0, state="absent"), sender="p3")
+
+    assert not effects.sent(ms.IdleUpdate)
+
+
+def test_passive_request_is_served_but_does_not_keep_the_database_awake() -> None:
+    """A passive query is no use of the database."""
+    node = serving_member("p2")
+    node.advance(node.config.hibernation_timeout)
+
+    effects = node.client_requests(passive=True)
+    node.probe_returns()
+
+    assert effects.action(fx.Answer).problem is None
+    assert node.replica.state == "idle"
+
+
+@pytest.mark.parametrize("asleep", [False, True], ids=["draining", "hibernating"])
+def test_passive_request_is_rejected_if_it_would_veto_or_end_a_sleep(asleep: bool) -> None:
+    """A passive query is no use of the database, so it opens no gate and starts nothing."""
+    node = hibernating_member("p2") if asleep else draining_member("p2")
+
+    effects = node.client_requests(passive=True)
+
+    assert effects.all_actions == [effects.action(fx.Answer)]
+    assert effects.action(fx.Answer).problem == "busy"
+
+
+# --- confirming a sleep ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("database", "stamp", "confirms"),
+    [
+        pytest.param(DATABASE, STAMP, True, id="the same members"),
+        pytest.param(DATABASE, Stamp(1, 1, 0), False, id="the sender's members are outdated"),
+        pytest.param(UNKNOWN_DATABASE, STAMP, False, id="an unknown database"),
+    ],
+)
+def test_P35_member_confirms_its_sleep_unless_it_knows_newer_members(
+    database: str, stamp: Stamp, confirms: bool
+) -> None:
+    """The sender's majority need not overlap a majority of the newer members, which could write."""
+    node = hibernating_member("p2", SEALED)
+
+    effects = node.receive(
+        ms.CurrentRequest(database, number=1, epoch=EPOCH, stamp=stamp), sender="p1"
     )
-    idle.even_if(
-        both(never, requested),
+
+    assert effects.sent_one(ms.CurrentResponse).asleep == confirms
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        pytest.param(rows.EpochPromise(DATABASE, EPOCH + 1, "p3"), id="promised a newer epoch"),
+        pytest.param(rows.Forgotten(DATABASE), id="lost its earlier promises"),
+        pytest.param(rows.Joining(DATABASE, join=3), id="has an incomplete copy"),
+    ],
+)
+def test_P35_member_that_cannot_rule_out_a_wake_does_not_confirm(row: object) -> None:
+    """Its confirmation would mean that it has taken part in nothing since the seal."""
+    node = ready_node("p2", *member_rows(SEALED), row)
+
+    effects = node.receive(
+        ms.CurrentRequest(DATABASE, number=1, epoch=EPOCH, stamp=STAMP), sender="p1"
     )
-    assert idle.when(given(ok=False)).due("idle") == limits.PROBE_RETRY
-    assert idle.when(never, requested).due("idle") == limits.PROBE_RETRY
-    assert idle.when().due("idle") == stories.TIMEOUT // 4
-    again = idle.when()
-    again.replica.process.probe = (again.given.token, "idle")  # the next probe is under way
-    assert not again.take(database(in_flight={1: 1})).first(ms.IdleUpdate).idle
+
+    assert not effects.sent_one(ms.CurrentResponse).asleep
 
 
-def test_P54_only_an_idle_member_reports_idleness_to_the_next_coordinator() -> None:
-    idle = moment("p3", "database idle")
-    absent = ms.ReplicaStatus(idle.when().replica.incarnation, 0, "absent")
-    record_update = comes("p1", absent)
-    assert idle.when().take(record_update).recipients(ms.IdleUpdate) == ["p2"]
-    for other in (
-        database(state="active"),
-        database(sleep__round=SleepRound(9)),
-        database(absent={"p1"}),
-    ):
-        assert not idle.when().take(record_update, other).recipients(ms.IdleUpdate)
+def test_P35_syncing_member_does_not_confirm() -> None:
+    """Until it has synced with its peers, it could have forgotten a promise (P61)."""
+    node = ScriptedNode("p2", *member_rows(SEALED))
+    node.boot()
 
-
-def test_P31_sleep_is_proposed_when_all_members_are_idle() -> None:
-    seeks = moment("p1", "PromiseRequest", ms.IdleUpdate)
-    seeks.unless(
-        UNKNOWN,
-        message_with(idle=False),
-        given(sender="p4"),
-        database(state="active"),
-        database(sleep__round=SleepRound(9)),
-        database(lost="missing"),
-        database(idle=set()),
+    effects = node.receive(
+        ms.CurrentRequest(DATABASE, number=1, epoch=EPOCH, stamp=STAMP), sender="p1"
     )
-    assert seeks.when(given(sender="p4")).recipients(ms.ReplicaStatus) == ["p4"]
-    assert not seeks.when(database(idle=set())).emitted
-    proposes = moment("p1", "SleepProposal")
-    proposes.unless(*OTHER_EPOCHS, OUTBID, database(state="active"), given(sender="p4"))
-    assert not proposes.when(database(state="active")).replica.epochs.promise.holder
-    assert not proposes.when(database(late_answers=2)).replica.epochs.late_answers
+
+    assert not effects.sent_one(ms.CurrentResponse).asleep
 
 
-def test_P31_member_that_cannot_sleep_votes_no_or_absent() -> None:
-    closes = moment("p2", "Gate", ms.SleepProposal)
-    copying = database(joining=3, lost="missing", woken_at=ago(SECOND))
-    over = recorded(version=lambda trial, old: old._replace(epoch=trial.given.message.epoch))
-    for why in (
-        OUTBID,
-        over,
-        copying,
-        database(state="active"),
-        database(process__state="stopping"),
-    ):
-        vote = closes.when(why).first(ms.SleepVote)
-        assert (vote.granted, vote.absent) == (False, False)
-    for why in (database(woken_at=ago(HOUR)), database(process__state="none"), database(joining=0)):
-        assert closes.when(copying, why).first(ms.SleepVote).absent
-    assert not closes.when(database(lost="missing"), SYNCING).emitted
-    assert not closes.when(database(state="active")).replica.epochs.promise.holder
-    assert (closes.when().due("idle"), closes.when().due("drain")) == (None, limits.DRAIN_WINDOW)
-    assert "Probe" in closes.when(node(workers=set())).emitted
+def test_P35_member_between_two_starts_does_not_confirm() -> None:
+    """It has no process and no promise above the requested epoch, but it does not sleep."""
+    node = waking_member("p2")
+    node.rqlited_exits("crashed")
 
-
-def test_P30_member_votes_only_when_its_gate_is_drained() -> None:
-    moment("p2", "Probe", ip.GateAck).unless(
-        NO_VOTE,
-        given(in_flight=1),
-        given(generation=plus(-1)),
-        node(workers={1, 2}),
-        database(process__state="stopping"),
-        database(sleep__stage="voted", sleep__epoch=2),
+    effects = node.receive(
+        ms.CurrentRequest(DATABASE, number=1, epoch=EPOCH + 2, stamp=STAMP), sender="p1"
     )
-    votes = moment("p2", "SleepVote")
-    votes.unless(NO_VOTE, node(workers={1, 2}))
-    assert votes.when().due("drain") == limits.VOTE_WINDOW
-    for why, state in (
-        (OUTBID, "active"),
-        (given(ok=False), "idle"),
-        (passes("drain"), "active"),
-    ):
-        vetoed = votes.when(why)
-        assert not vetoed.first(ms.SleepVote).granted
-        assert (vetoed.replica.gate.open, vetoed.replica.state) == (True, state)
-        assert vetoed.due("idle")
+
+    assert not effects.sent_one(ms.CurrentResponse).asleep
 
 
-def test_P31_leader_is_probed_once_when_there_are_enough_votes() -> None:
-    queries = moment("p1", "Probe", ms.SleepVote)
-    leaderless = database(sleep__round=but(votes={"p1": False, "p2": False}))
-    minority = both(
-        message_with(absent=True), down("p2"), database(sleep__round=but(votes={"p1": True}))
+def test_P35_stopping_member_confirms_only_after_the_exit_of_its_rqlited() -> None:
+    """As long as the process runs, it may take part in Raft."""
+    node = stopping_member("p2")
+
+    before = node.receive(
+        ms.CurrentRequest(DATABASE, number=1, epoch=SLEEP_EPOCH, stamp=STAMP), sender="p1"
     )
-    queries.unless(*NO_SUCH_ROUND, COMMITTED, message_with(granted=False), leaderless, minority)
-    queries.even_if(message_with(granted=False, absent=True), both(passes("votes"), down("p3")))
-    assert not queries.when().take().emitted
-    assert "SleepAbort" in queries.when(passes("votes")).emitted
-    assert "SleepAbort" in queries.when().take(passes("votes")).emitted
-
-
-def test_P34_replica_is_read_for_the_seal_once_it_has_the_leaders_entries() -> None:
-    polls = moment("p2", "Probe", ms.SealRequest)
-    polls.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, given(sender="p3"))
-    assert polls.when(NO_VOTE).recipients(ms.ReplicaStatus) == ["p1"]
-    assert polls.when().due("drain") == limits.VOTE_WINDOW
-    assert not polls.when(message_with(index=0)).first(fx.Probe).strong
-    moment("p1", "SealRequest", ip.Probed).unless(NO_VOTE, given(ok=False), given(leader=False))
-    moment("p2", "Contents").unless(NO_VOTE, given(ok=False), given(applied=plus(-1)))
-    moment("p2", "SealResponse").unless(NO_VOTE)
-
-
-def test_P34_sleep_is_committed_when_the_replicas_are_equal() -> None:
-    commits = moment("p1", "SleepCommit", ms.SealResponse)
-    commits.unless(
-        *NO_SUCH_ROUND,
-        COMMITTED,
-        message_with(digest=b""),
-        message_with(digest=b"odd"),
+    node.rqlited_exits("stopped")
+    after = node.receive(
+        ms.CurrentRequest(DATABASE, number=2, epoch=SLEEP_EPOCH, stamp=STAMP), sender="p1"
     )
-    for why in (OUTBID, message_with(index=plus(1)), message_with(index=0)):
-        assert "SleepAbort" in commits.when(why).emitted
-    for why in (message_with(index=-1), passes("votes")):
-        assert commits.when(why).first(ms.SleepCommit).index == -1
+
+    assert not before.sent_one(ms.CurrentResponse).asleep
+    assert after.sent_one(ms.CurrentResponse).asleep
 
 
-def test_P32_member_stops_only_for_a_sleep_that_it_voted_for() -> None:
-    stops = moment("p2", "sleep committed")
-    stops.unless(*OTHER_EPOCHS, UNKNOWN, NO_VOTE, OUTBID)
-    for why in (
-        database(lost="missing"),
-        database(process__state="stopping"),
-        database(state="waking"),
-    ):
-        assert stops.when(why).emitted - {"commit ignored"} == {"ReplicaStatus"}
-    assert stops.when(NO_VOTE).recipients(ms.WakeIntent) == ["p1", "p3"]
-    for index, doubted in ((0, False), (-1, True)):
-        after = stops.when(
-            database(replayed=True, copies_set_aside=1), message_with(index=index)
-        ).replica
-        assert (
-            after.sleep.replayed
-            == after.membership.copies_set_aside
-            == doubted
-            != after.sleep.compared
-        )
-    moment("p2", "Terminate").unless(database(state="waking"), database(process__state="ready"))
+# --- reading the sealed file ----------------------------------------------------------------------
 
 
-def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
-    reports = moment("p2", "SleepReport")
-    reports.unless(NO_VOTE, database(wake_pending=True))
-    for flaw in (given(cause="crashed"), given(wal_empty=False), database(snapshot_index=-1)):
-        assert not reports.when(flaw).first(ms.SleepReport).clean
-    assert reports.when(given(cause="killed")).first(ms.SleepReport).clean
-    assert reports.when(database(snapshot_index=0)).first(ms.SleepReport).clean
-    assert reports.when(OUTBID).recipients(ms.SleepReport) == ["p3"]
-    assert reports.when(database(promise=but(holder=""))).recipients(ms.SleepReport) == ["p1"]
-    moment("p1", "hibernated").unless(*NO_SUCH_ROUND, OUTBID)
-    seals = moment("p1", "sleep sealed")
-    seals.unless(
-        message_with(clean=False),
-        message_with(applied=plus(1)),
-        message_with(applied=plus(-1)),
-        passes("stops"),
-    )
-    assert seals.when(message_with(epoch=plus(-1))).emitted == {"ReplicaStatus"}
-    assert not seals.when(database(sleep__round=None)).emitted
+def member_that_requested_confirmations() -> ScriptedNode:
+    """Return p1, whose worker waits to read the sealed file. Its request has the number 1, and it
+    has confirmed that itself."""
+    node = hibernating_member("p1", SEALED)
+    effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+    assert effects.sent_one(ms.CurrentRequest).number == 1
+    return node
 
 
-def test_P35_member_confirms_its_sleep_only_if_nothing_could_have_ended_it() -> None:
-    answers = Moment(stories.read_asleep, "p2", "CurrentResponse")
-    assert answers.when().first(ms.CurrentResponse).asleep
-    forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
-    for doubt in (
-        UNKNOWN,
-        SYNCING,
-        OUTBID,
-        forgot,
-        database(lost="missing"),
-        database(state="waking"),
-        database(process__state="stopping"),
-        recorded(stamp=Stamp(1, 9, 0)),
-    ):
-        assert not answers.when(doubt).first(ms.CurrentResponse).asleep
+@pytest.mark.parametrize(
+    ("name", "seal"), [("other", SEALED.seal), ("users", None)], ids=["unknown name", "no seal"]
+)
+def test_P34_read_without_a_sealed_file_is_denied_at_once(name: str, seal: Seal | None) -> None:
+    """Only a seal says that the file has every write, so no confirmation would help."""
+    node = hibernating_member("p1", record(seal=seal))
+
+    effects = node.step(ip.ReadSealed, WORKER, "myapp", name)
+
+    assert not effects.action(fx.SealedCopy).open
+    assert not effects.sent(ms.CurrentRequest)
 
 
-def test_P35_sealed_replica_is_current_when_a_majority_confirms_this_request() -> None:
-    Moment(stories.read_asleep, "p1", "CurrentRequest").unless(
-        given(name="other"), recorded(seal=None)
-    )
-    permits = Moment(stories.read_asleep, "p1", "SealedCopy")
-    permits.unless(
-        UNKNOWN,
-        message_with(number=plus(-1)),
-        message_with(asleep=False),
-        given(sender="p4"),
-        node(workers=set()),
-    )
-    requested = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
-    assert (
-        not permits.when(message_with(asleep=False))
-        .take(given(sender="p3"))
-        .first(fx.SealedCopy)
-        .open
-    )
-    assert not requested.take().emitted, "a second client waits for the next question"
-    assert "CurrentRequest" in requested.take(comes("p2", permits.when().given.message)).emitted
+def test_R44_confirmations_are_requested_from_the_present_members() -> None:
+    """p4 has replaced p3 since the creation, and a write would need a majority of the new list."""
+    node = hibernating_member("p2", record(members=("p1", "p2", "p4"), seal=SEALED.seal))
+
+    effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+
+    assert effects.recipients(ms.CurrentRequest) == ["p1", "p4"]
 
 
-def test_P34_reader_counts_until_it_acknowledges_a_closing_of_the_sealed_replica() -> None:
-    reads = Moment(stories.read_asleep, "p1", "SealedCopy").when(
-        database(readers=but(closing=True))
-    )
-    generation = reads.first(fx.SealedCopy).generation
-    reads.take(instead(ip.SealedAck, worker=1, generation=generation, in_flight=0))
-    assert reads.replica.gate.readers.workers == {1}
+def test_P35_read_is_permitted_when_a_majority_has_confirmed() -> None:
+    """A write needs a running majority, which would share a member with p1 and p2."""
+    node = member_that_requested_confirmations()
+
+    effects = node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=True), sender="p2")
+
+    assert effects.action(fx.SealedCopy).open
 
 
-def test_R39_first_sealed_read_schedules_the_background_wake() -> None:
-    read = Moment(stories.read_asleep, "p1", "SealedCopy")
-    visit, soon = instead(ip.SealedReadServed), node(config=but(wake_behind=SECOND))
-    assert read.when(visit, soon).take(given(now=plus(1))).due("behind") == SECOND - 1
-    for other in (node(config=but(wake_behind=0)), database(state="waking"), given(incarnation="")):
-        assert read.when(visit, soon, other).due("behind") is None
+@pytest.mark.parametrize(
+    ("database", "number", "sender"),
+    [
+        pytest.param(UNKNOWN_DATABASE, 1, "p2", id="another database"),
+        pytest.param(DATABASE, 0, "p2", id="an earlier request"),
+        pytest.param(DATABASE, 1, "p4", id="a candidate"),
+        pytest.param(DATABASE, 1, "p5", id="a non-member"),
+    ],
+)
+def test_P6_P35_only_a_members_confirmation_of_this_request_counts(
+    database: str, number: int, sender: str
+) -> None:
+    """No other response shows that a voter of the Raft group slept after the read had arrived."""
+    node = member_that_requested_confirmations()
+    with_candidate = record(seal=SEALED.seal, candidates=("p4",), stamp=NEWER_STAMP)
+    node.receive(ms.RecordUpdate(with_candidate), sender="p3")
+
+    assert node.receive(ms.CurrentResponse(database, number, asleep=True), sender=sender).is_empty
 
 
-def test_R4_always_awake_database_sleeps_only_on_an_operators_request() -> None:
-    polls = Moment(stories.put_to_sleep, "p2", "Probe", ms.SleepRequest)
-    never = recorded(preference=Preference(1, "", 0))
-    polls.unless(
-        UNKNOWN,
-        CLOSING,
-        both(never, message_with(idle=SECOND)),
-        database(state="waking"),
-        database(process__state="stopping"),
-    )
-    polls.even_if(both(never, message_with(idle=0)))
+def test_P35_read_is_denied_once_a_majority_has_not_confirmed() -> None:
+    """After the first denial a majority is still possible, but not after the second."""
+    node = member_that_requested_confirmations()
+
+    after_p2 = node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=False), sender="p2")
+    after_p3 = node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=False), sender="p3")
+
+    assert after_p2.is_empty
+    assert not after_p3.action(fx.SealedCopy).open
 
 
-def test_P32_member_with_a_voided_vote_takes_no_part_in_the_seal() -> None:
-    void = hibernation("void")
-    moment("p1", "SealRequest", ip.Probed).unless(void)
-    moment("p2", "Probe", ms.SealRequest).unless(void)
-    for effect in ("Contents", "SealResponse", "sleep committed"):
-        moment("p2", effect).unless(void)
+def test_P34_worker_that_has_left_gets_no_permit() -> None:
+    """It could never acknowledge the end of its permit, for which the next start would wait."""
+    node = member_that_requested_confirmations()
+    node.step(ip.WorkerLeft, WORKER)
+
+    effects = node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=True), sender="p2")
+
+    assert not effects.actions(fx.SealedCopy)
 
 
-def test_P33_member_follows_a_recorded_sleep_only_while_its_process_serves() -> None:
-    record_update = comes("p1", moment("p1", "hibernated").when().first(ms.RecordUpdate))
-    idle = moment("p2", "database idle")
-    assert idle.when(record_update).emitted == {"Gate"}
-    assert not idle.when(record_update, database(process__state="stopping")).emitted
+def test_P35_read_that_arrives_during_a_round_waits_for_the_next() -> None:
+    """The responses to the first request may be older than this read."""
+    node = member_that_requested_confirmations()
+
+    second_read = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+    confirmed = node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=True), sender="p2")
+
+    assert second_read.is_empty
+    assert confirmed.sent_one(ms.CurrentRequest).number == 2
 
 
-def test_passive_requests_neither_prevent_a_sleep_nor_end_it() -> None:
-    solo = Solo().awake()
-    solo.hold = {fx.Gate}  # So the gate stays closing for a while.
-    problems = set()
-    for request in range(100, 200):
-        solo.step(ip.DatabaseRequest, request=request, app="myapp", name="users", passive=True)
-        problems.add((solo.db.state, solo.answers[request].problem))
-        while solo.held:
-            solo.ack(solo.release(fx.Gate))
-        solo.wait(SECOND // 20)
-    assert (solo.db.state, solo.db.process) == ("hibernating", "none")
-    assert {("active", None), ("idle", "busy"), ("hibernating", "busy")} <= problems
+def test_P34_worker_with_a_new_permit_counts_as_a_reader_whatever_it_acknowledges() -> None:
+    """The wake has ended the first permit, and the worker has got another during the start. Nothing
+    has ended that one, so the next start must wait for this worker again."""
+    node = member_that_requested_confirmations()
+    node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=True), sender="p2")
+    ended = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p2").action(fx.SealedCopy)
+    node.step(ip.SealedAck, WORKER, DATABASE, ended.generation, in_flight=0)
+    node.step(ip.ReadSealed, WORKER, "myapp", "users")
+    node.receive(ms.CurrentResponse(DATABASE, number=2, asleep=True), sender="p2")
+    confirmed = node.receive(ms.CurrentResponse(DATABASE, number=2, asleep=True), sender="p3")
+    permit = confirmed.action(fx.SealedCopy)
+
+    node.step(ip.SealedAck, WORKER, DATABASE, permit.generation, in_flight=0)
+
+    assert node.replica.gate.readers.workers == {WORKER}
+
+
+def test_R39_background_wake_is_timed_from_the_first_report_of_frequent_reads() -> None:
+    """Further reports must not postpone it, or a database that is read all the time would never
+    wake."""
+    node = hibernating_member("p1", SEALED, wake_behind=SECOND)
+    node.step(ip.SealedReadServed, DATABASE)
+    node.advance(1)
+    node.step(ip.SealedReadServed, DATABASE)
+
+    assert not node.advance(SECOND - 2).sent(ms.WakeIntent)
+    assert node.advance(1).sent(ms.WakeIntent)
+
+
+@pytest.mark.parametrize(
+    ("wake_behind", "database", "asleep"),
+    [
+        pytest.param(0, DATABASE, True, id="turned off"),
+        pytest.param(SECOND, UNKNOWN_DATABASE, True, id="unknown database"),
+        pytest.param(SECOND, DATABASE, False, id="already waking"),
+    ],
+)
+def test_R39_frequent_reads_schedule_no_needless_wake(
+    wake_behind: int, database: str, asleep: bool
+) -> None:
+    """The operator wants no such wakes, or there is no sleeping replica to wake."""
+    node = hibernating_member("p1", SEALED, wake_behind=wake_behind)
+    if not asleep:
+        node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p2")
+
+    node.step(ip.SealedReadServed, database)
+
+    assert node.time_until("behind") is None

@@ -1,4 +1,10 @@
-"""The conditions for starting rqlited, and for retrying a start that fails (P40, P41)."""
+"""When a member starts rqlited, how it retries a start that fails, and whom it wakes (P33, P40,
+P41).
+
+The database has the members p1, p2 and p3, while p4 and p5 have no replica. Unless a test says
+otherwise, it has hibernated since ``EPOCH``. A "waking" member has started rqlited, which is not
+ready yet. ``NOMINATION_OF_P4`` is a record that lists p4 as a candidate, which has not joined Raft.
+"""
 
 from __future__ import annotations
 
@@ -7,171 +13,478 @@ import pytest
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.limits import SECOND
-from protocol.state.rounds import SleepRound
+from protocol.limits import MILLISECOND, SECOND
 from protocol.wire import messages as ms
-from tests.protocol import stories
-from tests.protocol.circumstances import (
-    FULL,
-    OTHER_EPOCHS,
-    UNKNOWN,
-    comes,
-    down,
-    exits,
-    passes,
-    reachable,
-    recorded,
+from protocol.wire import rows
+from tests.protocol.driver import ScriptedNode
+from tests.protocol.hibernate.states import (
+    INDEX,
+    NEWER_STAMP,
+    NOMINATION_OF_P4,
+    STAMP,
+    UNKNOWN_DATABASE,
+    coordinator_that_stopped,
+    granted_promise,
+    member_that_is_copying,
+    member_that_lost_its_data,
+    promise_to_nobody,
+    record_update,
 )
-from tests.protocol.moments import (
-    Moment,
-    both,
-    but,
-    database,
-    given,
-    message_with,
-    peer,
-    plus,
+from tests.protocol.samples import DATABASE, EPOCH, member, member_rows, record
+from tests.protocol.states import (
+    SLEEP_EPOCH,
+    hibernating_member,
+    ready_node,
+    serving_member,
+    waking_member,
 )
 
+# --- what starts a member -------------------------------------------------------------------------
 
-def test_P40_wake_intent_starts_a_member_only_for_its_current_sleep() -> None:
-    starts = Moment(stories.woken, "p2", "wakeup request received")
-    starts.unless(
-        *OTHER_EPOCHS,
-        UNKNOWN,
-        database(wake_pending=True),
-        database(state="waking"),
-        both(FULL, given(sender="p4")),
+
+@pytest.mark.parametrize("sender", ["p1", "p4"], ids=["from a member", "from a non-member"])
+def test_P41_wake_intent_fences_the_next_epoch_and_starts_rqlited_once(sender: str) -> None:
+    """The fence tells readers of the sealed file that the sleep is over (P35). A second intent
+    names a sleep that has ended."""
+    node = hibernating_member("p2")
+
+    first = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender=sender)
+    second = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender=sender)
+
+    assert first.stored(rows.EpochPromise) == [promise_to_nobody(EPOCH + 1)]
+    assert first.actions(fx.Start)
+    assert "wakeup request received" in first.logged
+    assert second.logged == ["wake intent void"]
+
+
+@pytest.mark.parametrize(
+    ("database", "epoch", "gets_status"),
+    [
+        pytest.param(DATABASE, EPOCH - 1, ["p1"], id="an earlier epoch"),
+        pytest.param(DATABASE, EPOCH + 1, ["p1"], id="a later epoch"),
+        pytest.param(UNKNOWN_DATABASE, EPOCH, [], id="an unknown database"),
+    ],
+)
+def test_P40_wake_intent_for_another_sleep_starts_nothing(
+    database: str, epoch: int, gets_status: list[str]
+) -> None:
+    """A late intent must not end a newer sleep. The status tells its sender the right epoch."""
+    node = hibernating_member("p2")
+
+    effects = node.receive(ms.WakeIntent(database, epoch), sender="p1")
+
+    assert node.replica.state == "hibernating"
+    assert effects.recipients(ms.ReplicaStatus) == gets_status
+
+
+@pytest.mark.parametrize(
+    ("sender", "state"), [("p1", "waking"), ("p4", "hibernating")], ids=["member", "non-member"]
+)
+def test_full_node_follows_only_the_wake_intent_of_a_member(sender: str, state: str) -> None:
+    """A member has checked for room before its intent. If each of the others decided again, they
+    would start different databases, and few of those would get a quorum."""
+    node = hibernating_member("p2", max_databases=0)
+
+    node.receive(ms.WakeIntent(DATABASE, EPOCH), sender=sender)
+
+    assert node.replica.state == state
+
+
+def test_wake_intent_clears_the_failures_of_an_earlier_wake() -> None:
+    """A client waits for this start, so it gets no backoff."""
+    node = waking_member("p2")
+    node.rqlited_exits("data_diverged")
+    assert (node.replica.state, node.replica.process.failures) == ("hibernating", 1)
+
+    node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1")
+
+    assert node.replica.process.failures == 0
+
+
+def test_P41_wake_intent_ends_the_sleep_that_the_node_coordinates() -> None:
+    """The wake has fenced a newer epoch, so the node could no longer record that sleep."""
+    node = coordinator_that_stopped()
+
+    node.receive(ms.WakeIntent(DATABASE, SLEEP_EPOCH), sender="p2")
+
+    assert node.replica.sleep.round is node.time_until("stops") is None
+
+
+@pytest.mark.parametrize(
+    ("sender", "promised", "state", "starts"),
+    [
+        pytest.param("p1", EPOCH + 1, "active", True, id="runs in a newer epoch"),
+        pytest.param("p1", EPOCH, "active", False, id="has not followed the sleep yet"),
+        pytest.param("p1", EPOCH + 1, "hibernating", False, id="sleeps too"),
+        pytest.param("p4", EPOCH + 1, "active", False, id="is no member"),
+    ],
+)
+def test_P33_sleeping_member_starts_only_if_another_runs_in_a_newer_epoch(
+    sender: str, promised: int, state: str, starts: bool
+) -> None:
+    """Every wake raises the promise, so only that status shows that this member has missed one."""
+    node = hibernating_member("p2")
+
+    effects = node.receive(ms.ReplicaStatus(DATABASE, promised, state), sender=sender)
+
+    assert bool(effects.actions(fx.Start)) == starts
+
+
+def test_P33_sleeping_member_follows_a_wake_even_if_it_has_promised_a_still_newer_epoch() -> None:
+    """A promise starts nothing, so the epoch of its sleep decides whether it has missed a wake."""
+    node = hibernating_member("p2")
+    node.receive(ms.PromiseRequest(DATABASE, EPOCH + 5, "wake", STAMP), sender="p3")
+
+    effects = node.receive(ms.ReplicaStatus(DATABASE, EPOCH + 1, "active"), sender="p1")
+
+    assert effects.actions(fx.Start)
+
+
+# --- waking the others ----------------------------------------------------------------------------
+
+
+def test_P33_R44_waking_member_without_a_quorum_queries_the_present_members() -> None:
+    """They may still be hibernating. p4 has replaced p3 since the creation."""
+    node = hibernating_member("p2", record(members=("p1", "p2", "p4")))
+    start = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1").action(fx.Start)
+
+    effects = node.advance(limits.QUORUM_POLL)
+
+    assert start.sources == ("p1", "p4")
+    assert effects.recipients(ms.ReplicaStatusRequest) == ["p1", "p4"]
+
+
+def test_P33_member_whose_start_is_queued_does_not_query_the_others() -> None:
+    """It is not running yet, so it is not a quorum that it lacks."""
+    node = hibernating_member("p2", starts=0)
+    node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1")
+    assert node.replica.process.queued
+
+    assert not node.advance(limits.QUORUM_POLL).sent(ms.ReplicaStatusRequest)
+
+
+def test_P33_member_between_two_starts_neither_queries_nor_wakes_the_others() -> None:
+    """It has no process with which they could form a quorum."""
+    node = waking_member("p2")
+    node.advance(limits.QUORUM_POLL - 1)
+    node.rqlited_exits("crashed")
+
+    poll = node.advance(1)
+    status = node.receive(
+        ms.ReplicaStatus(DATABASE, EPOCH, "hibernating", slept=EPOCH), sender="p1"
     )
-    starts.even_if(FULL, given(sender="p4"))
-    assert starts.when(message_with(epoch=1)).recipients(ms.ReplicaStatus) == ["p1"]
-    done = starts.when(database(failures=3, sleep__round=SleepRound(2)))
-    assert (done.replica.process.failures, done.replica.sleep.round) == (0, None)
-    assert done.replica.epochs.promise.epoch == done.given.message.epoch + 1
-    assert (
-        starts.when(database(resting=True, promise=but(epoch=9))).replica.epochs.promise.epoch == 10
-    )
-    assert "Terminate" in starts.when(database(process__state="stopping")).emitted
+
+    assert not poll.sent(ms.ReplicaStatusRequest)
+    assert status.is_empty
 
 
-def test_P33_only_a_running_member_queries_the_others_when_it_lacks_a_quorum() -> None:
-    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    assert starting.when(passes("quorum")).recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
-    waits = database(queued=Moment(stories.woken, "p2", "Start").when().first(fx.Start))
-    for other in (waits, database(process__state="requesting"), database(lost="missing")):
-        assert not starting.when(passes("quorum"), other).emitted
+@pytest.mark.parametrize("copies", [False, True], ids=["requesting a copy", "receiving it"])
+def test_P33_member_without_data_does_not_query_the_others(copies: bool) -> None:
+    """The query serves to wake them, and a member without data wakes nobody."""
+    node = member_that_is_copying("p2") if copies else member_that_lost_its_data("p2")
+
+    assert not node.advance(limits.QUORUM_POLL).sent(ms.ReplicaStatusRequest)
 
 
-@pytest.mark.parametrize("hung", [0, 1, 2])
-def test_each_hung_start_doubles_the_time_allowed_for_the_next(hung: int) -> None:
-    trial = Moment(stories.woken, "p2", "Start").when(database(hung=hung))
-    for deadline in range(1, 2**hung + 1):
-        trial.take(passes("wake"), database(waiters=[deadline]))
-        assert trial.first(fx.Answer).problem == "wake-timeout"
-        assert ("Terminate" in trial.emitted) == (deadline == 2**hung)
-    assert (trial.replica.process.hung, trial.replica.process.overdue) == (hung + 1, 0)
+@pytest.mark.parametrize(
+    ("state", "slept", "wakes"),
+    [
+        pytest.param("hibernating", EPOCH, True, id="it sleeps"),
+        pytest.param("absent", EPOCH, True, id="it sleeps without data"),
+        pytest.param("hibernating", 0, False, id="it names no sleep"),
+        pytest.param("withdrawn", EPOCH, False, id="it has stopped for a drop"),
+    ],
+)
+def test_P33_P40_waking_member_wakes_a_member_whose_status_names_a_sleep(
+    state: str, slept: int, wakes: bool
+) -> None:
+    """It needs a quorum, for which even a member without data may have a vote. The intent names
+    that member's sleep, and not its promise."""
+    node = waking_member("p2")
+
+    status = ms.ReplicaStatus(DATABASE, promised=EPOCH + 4, state=state, slept=slept)
+    effects = node.receive(status, sender="p1")
+
+    assert effects.messages == ([("p1", ms.WakeIntent(DATABASE, EPOCH))] if wakes else [])
+
+
+def test_P33_serving_member_does_not_wake_a_member_whose_status_names_a_sleep() -> None:
+    """Only a member that is still waiting for its quorum does that."""
+    node = serving_member("p2")
+
+    status = ms.ReplicaStatus(DATABASE, EPOCH - 2, "hibernating", slept=EPOCH - 2)
+
+    assert node.receive(status, sender="p1").is_empty
+
+
+def member_whose_first_start_has_hung() -> ScriptedNode:
+    """Return p2, which is waking for a client of p5 again, after one start that got no quorum."""
+    node = waking_member("p2")
+    node.advance(limits.WAKE_DEADLINE)
+    node.rqlited_exits("stopped")
+    assert node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p5").actions(fx.Start)
+    return node
+
+
+@pytest.mark.parametrize(
+    ("has_hung", "down", "client_waits", "slept", "wakes"),
+    [
+        pytest.param(True, ["p1", "p3"], False, EPOCH, False, id="futile"),
+        pytest.param(False, ["p1", "p3"], False, EPOCH, True, id="the first start"),
+        pytest.param(True, ["p3"], False, EPOCH, True, id="a majority is live"),
+        pytest.param(True, ["p1", "p3"], True, EPOCH, True, id="a client waits here"),
+        pytest.param(True, ["p1", "p3"], False, EPOCH + 2, True, id="an unrecorded sleep"),
+    ],
+)
+def test_P33_waking_member_wakes_another_unless_that_is_futile(
+    has_hung: bool, down: list[str], client_waits: bool, slept: int, wakes: bool
+) -> None:
+    """It is futile after a hung start from the recorded sleep, if no majority is live and no client
+    waits. Two members that give up in turn would otherwise wake each other for ever."""
+    node = member_whose_first_start_has_hung() if has_hung else waking_member("p2")
+    for peer in down:
+        node.peer_goes_down(peer)
+    if client_waits:
+        node.client_requests()
+
+    effects = node.receive(ms.ReplicaStatus(DATABASE, slept, "hibernating", slept), sender="p1")
+
+    assert effects.recipients(ms.WakeIntent) == (["p1"] if wakes else [])
+
+
+# --- starts that fail -----------------------------------------------------------------------------
+
+
+def test_each_hung_start_doubles_the_number_of_deadlines_that_the_next_may_pass() -> None:
+    """rqlited may have a long log to replay, which takes as long at every start. Waiting clients
+    get an error at each deadline all the same."""
+    node = hibernating_member("p2")
+
+    for allowed in (1, 2, 4):
+        for deadline in range(1, allowed + 1):
+            node.client_requests()
+            effects = node.advance(limits.WAKE_DEADLINE)
+
+            assert effects.action(fx.Answer).problem == "wake-timeout"
+            assert bool(effects.actions(fx.Terminate)) == (deadline == allowed)
+        assert node.replica.process.overdue == 0
+        node.rqlited_exits("stopped")
+    assert node.replica.process.hung == 3
+
+
+def test_P41_successful_start_resets_the_counts_of_hung_starts_and_passed_deadlines() -> None:
+    """The next start that hangs is then ended at its first deadline again."""
+    node = member_whose_first_start_has_hung()
+    node.advance(limits.WAKE_DEADLINE)
+    assert (node.replica.process.hung, node.replica.process.overdue) == (1, 1)
+
+    node.rqlited_becomes_ready()
+
+    assert (node.replica.process.hung, node.replica.process.overdue) == (0, 0)
 
 
 def test_backoff_after_a_failed_start_doubles_up_to_its_limit() -> None:
-    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    for failures, pause in ((0, 0.4), (1, 0.8), (99, 10)):
-        assert (
-            starting.when(exits("killed"), database(failures=failures)).due("backoff")
-            == pause * SECOND
-        )
-    ended = starting.when(exits("stopped"), database(failures=9, process__state="stopping"))
-    assert ended.due("backoff") == limits.RESTART_BACKOFF
-    assert "wake failed" in starting.when(exits("binary_missing")).emitted
-    assert (
-        "wake failed"
-        not in starting.when(exits("binary_missing"), recorded(phase="active")).emitted
-    )
+    """An rqlited that dies at every start must not be restarted in a tight loop."""
+    node = waking_member("p2", wake_deadline=3600 * SECOND)
+
+    for milliseconds in (400, 800, 1600, 3200, 6400, 10_000, 10_000):
+        node.rqlited_exits("killed")
+
+        assert not node.advance(milliseconds * MILLISECOND - 1).actions(fx.Start)
+        assert node.advance(1).actions(fx.Start)
 
 
-def test_P41_successful_start_resets_the_count_of_hung_starts() -> None:
-    serves = Moment(stories.woken, "p2", "woken")
-    serves.unless(given(run=plus(-1)), given(run=plus(1)), database(process__state="stopping"))
-    after = serves.when(database(hung=2, overdue=1)).replica
-    assert (after.process.hung, after.process.overdue) == (0, 0)
+def test_hung_start_that_the_node_has_ended_is_retried_after_the_shortest_backoff() -> None:
+    """With a growing backoff, two members that need each other's votes could alternate for ever,
+    one pausing whenever the other runs."""
+    node = serving_member("p2")
+    node.rqlited_exits("killed")
+    node.rqlited_exits("killed")
+    assert node.advance(limits.WAKE_DEADLINE).actions(fx.Terminate)
+
+    node.rqlited_exits("stopped")
+
+    assert node.time_until("backoff") == limits.RESTART_BACKOFF
+
+
+def test_permanent_failure_ends_a_wake_at_once() -> None:
+    """Another try within the deadline would not bring the binary back."""
+    node = waking_member("p2")
+
+    assert "wake failed" in node.rqlited_exits("binary_missing").logged
+
+
+def test_permanent_failure_does_not_end_the_restarts_of_an_active_database() -> None:
+    """The record says that the database is awake, so this member cannot go back to sleep."""
+    node = serving_member("p2")
+    node.rqlited_exits("crashed")
+
+    effects = node.rqlited_exits("binary_missing")
+
+    assert "wake failed" not in effects.logged
+    assert node.time_until("backoff")
+
+
+# --- a start that succeeds ------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("offset", [-1, 1], ids=["an earlier run", "a later run"])
+def test_P41_readiness_of_another_run_does_not_open_the_gate(offset: int) -> None:
+    """Only a strong read on this very process shows that it has a quorum and all writes."""
+    node = waking_member("p2")
+
+    assert node.rqlited_becomes_ready(run=node.replica.process.run + offset).is_empty
+
+
+def test_P41_readiness_after_sigterm_does_not_open_the_gate() -> None:
+    """The node has given up on this start, and the process is about to exit."""
+    node = serving_member("p2")
+    node.rqlited_exits("crashed")
+    assert node.advance(limits.WAKE_DEADLINE).actions(fx.Terminate)
+
+    assert node.rqlited_becomes_ready().is_empty
+
+
+def test_start_for_a_wake_intent_counts_as_a_use() -> None:
+    """A client of another node needs the database, so it stays awake for a whole timeout."""
+    node = waking_member("p2")
+
+    node.rqlited_becomes_ready()
+
+    assert node.replica.sleep.last_used == node.now
+
+
+@pytest.mark.parametrize("client_waits", [False, True])
+def test_start_after_the_others_counts_as_a_use_only_if_a_client_waits(client_waits: bool) -> None:
+    """Otherwise a member that starts late would keep an unused database awake."""
+    node = hibernating_member("p2")
+    node.receive(ms.ReplicaStatus(DATABASE, EPOCH + 1, "active"), sender="p1")
+    if client_waits:
+        node.client_requests()
+
+    node.rqlited_becomes_ready()
+
+    unused_for = node.now - node.replica.sleep.last_used
+    assert unused_for == (0 if client_waits else node.config.hibernation_timeout)
+
+
+def test_P41_first_member_requests_an_epoch_to_record_a_wake_at_once() -> None:
+    """Nodes that are no members route their clients to the database only once it is recorded."""
+    node = waking_member("p1")
+
+    assert node.rqlited_becomes_ready().sent_one(ms.PromiseRequest).purpose == "wake"
+
+
+def test_P41_restart_after_a_crash_requests_no_epoch() -> None:
+    """The record says "active" already."""
+    node = serving_member("p1")
+    node.rqlited_exits("crashed")
+
+    effects = node.rqlited_becomes_ready()
+
+    assert "woken" in effects.logged
+    assert not effects.sent(ms.PromiseRequest)
 
 
 def test_P2_members_try_to_record_a_wake_in_rank_order() -> None:
-    Moment(stories.woken, "p1", "PromiseRequest", ip.ProcessReady).unless(recorded(phase="active"))
-    trial = Moment(stories.woken, "p2", "woken").when(recorded(phase="hibernating"))
-    assert trial.due("activate") == limits.RANK_DELAY
-    for timeout in (2, 4, 8, 8):
-        trial.take(passes("activate"))
-        assert trial.due("promise") == timeout * SECOND
-        assert trial.due("activate") == 2 * timeout * SECOND + limits.RANK_DELAY
-        trial.take(passes("promise"))
-        assert not trial.replica.epochs.promise.holder, "P3"
+    """Two members that request an epoch at the same time each promise it to themselves, and would
+    collide for ever. So p2 makes each attempt one ``RANK_DELAY`` later than p1 would."""
+    node = waking_member("p2")
+    node.rqlited_becomes_ready()
+    assert not node.advance(limits.RANK_DELAY - 1).sent(ms.PromiseRequest)
+    epoch = node.advance(1).sent_one(ms.PromiseRequest).epoch
+
+    # Nobody responds. So p2 fences each epoch at its timeout (P3), and waits as long again.
+    for timeout in (2 * SECOND, 4 * SECOND, 8 * SECOND, 8 * SECOND):
+        assert not node.advance(timeout - 1).stored(rows.EpochPromise)
+        assert node.advance(1).stored(rows.EpochPromise) == [promise_to_nobody(epoch)]
+        assert not node.advance(timeout + limits.RANK_DELAY - 1).sent(ms.PromiseRequest)
+        epoch = node.advance(1).sent_one(ms.PromiseRequest).epoch
 
 
-def test_non_member_repeats_its_wake_intent_only_for_a_newer_sleep() -> None:
-    routes = Moment(stories.woken_from_outside, "p4", "Route")
-    newer = routes.when(message_with(record=but(phase="hibernating")))
-    assert newer.emitted == {"WakeIntent"}
-    assert newer.due("seek") == limits.WAKE_REPEAT
-    assert not newer.take().emitted
-    hops = routes.when(down("p1"), peer("p2", gateway="")).first(fx.Route).hops
-    assert [hop.peer for hop in hops] == ["p3"]
+# --- clients of a node without a usable replica ---------------------------------------------------
 
 
-def test_P33_member_with_the_older_epoch_follows_the_other_into_a_wake() -> None:
-    asleep = Moment(stories.woken, "p2", "wakeup request received")
-    intent = asleep.when().given.message
-    runs = comes("p1", ms.ReplicaStatus(intent.incarnation, intent.epoch + 1, "active"))
-    assert "Start" in asleep.when(runs).emitted
-    for other in (
-        message_with(promised=plus(-1)),
-        message_with(state="hibernating"),
-        given(sender="p4"),
-        database(wake_pending=True),
-        both(message_with(promised=plus(-1)), database(doubt="queried")),
-    ):
-        assert not asleep.when(runs, other).emitted
-    starting = Moment(stories.woken, "p2", on=ip.ProcessReady)
-    sleeps = both(runs, message_with(state="hibernating", slept=intent.epoch))
-    assert starting.when(sleeps).recipients(ms.WakeIntent) == ["p1"]
-    assert starting.when(sleeps, message_with(state="absent")).recipients(ms.WakeIntent) == ["p1"]
-    again = both(sleeps, database(hung=1, waiters=[]), down("p1"), down("p3"))
-    assert not starting.when(again).emitted
-    for reason in (
-        database(waiters=[1]),
-        message_with(slept=plus(2)),
-        database(hung=0),
-        reachable("p1"),
-    ):
-        assert starting.when(again, reason).recipients(ms.WakeIntent) == ["p1"]
-    for other in (
-        message_with(slept=0),
-        message_with(state="withdrawn"),
-        database(process__state="none"),
-        database(state="active"),
-    ):
-        assert not starting.when(sleeps, other).emitted
+def test_P40_non_member_sends_another_wake_intent_for_a_newer_sleep_and_after_a_delay() -> None:
+    """The first intent cannot end the newer sleep, and any intent may be lost. But the responses to
+    an intent bring the same record again, so that must not cause another one."""
+    node = ready_node("p4", record())
+
+    query = node.client_requests()
+    node.advance(SECOND)
+    newer = node.receive(record_update(phase="hibernating", epoch=EPOCH + 3), sender="p1")
+    again = node.receive(record_update(phase="hibernating", epoch=EPOCH + 3), sender="p1")
+
+    assert query.sent_one(ms.WakeIntent).epoch == EPOCH
+    assert newer.sent_one(ms.WakeIntent).epoch == EPOCH + 3
+    assert not newer.all_actions
+    assert again.is_empty
+    assert node.time_until("seek") == limits.WAKE_REPEAT
 
 
-def test_start_counts_as_use_only_if_a_client_requested_it() -> None:
-    serves = Moment(stories.woken, "p2", "woken")
-    nobody = database(requested=False)
-    for who, unused in (
-        (both(), 0),
-        (both(nobody, database(waiters=[7])), 0),
-        (nobody, stories.TIMEOUT),
-    ):
-        done = serves.when(who)
-        assert done.now - done.replica.sleep.last_used == unused
+def test_non_member_routes_its_client_only_to_members_with_a_reachable_gateway() -> None:
+    """p1 is down, and p2 takes no queries of other nodes."""
+    node = ready_node("p4", record())
+    node.client_requests()
+    node.peer_goes_down("p1")
+    node.receive_heartbeat("p2", gateway="")
+
+    effects = node.receive(record_update(phase="active", epoch=EPOCH + 2), sender="p3")
+
+    assert [hop.peer for hop in effects.action(fx.Route).hops] == ["p3"]
 
 
-def test_join_stamp_is_erased_with_its_database() -> None:
-    trial = Moment(stories.falls_asleep, "p2", on=ms.RecordUpdate).when()
-    incarnation = trial.replica.incarnation
-    trial.take(comes("p1", ms.Dropped(incarnation)), database(joining=3))
-    erased = {write.key for write in trial.effects.writes if write.value is None}
-    assert f"joining/{incarnation}" in erased
+def test_replaced_member_sends_only_one_wake_intent_for_its_client() -> None:
+    """It is still deleting its replica, so it routes the client like a non-member. The responses to
+    an intent bring the same record again, so that must not cause another one."""
+    node = waking_member("p2")
+    without_p2 = ms.RecordUpdate(record(members=("p1", "p3", "p4"), stamp=NEWER_STAMP))
+    node.receive(without_p2, sender="p1")
+
+    query = node.client_requests()
+    same_record = node.receive(without_p2, sender="p1")
+
+    assert query.sent(ms.WakeIntent)
+    assert not same_record.sent(ms.WakeIntent)
 
 
-def test_stopping_process_still_occupies_a_slot() -> None:
-    assert Moment(stories.falls_asleep, "p2", "Terminate").when().state.load() == 1
-    assert Moment(stories.falls_asleep, "p2", "SleepReport").when().state.load() == 0
+# --- members that have joined, or are joining -----------------------------------------------------
+
+
+def test_R44_member_added_after_the_creation_is_treated_like_the_others() -> None:
+    """p4 has replaced p3, so routes, an operator's requests and wake intents have to reach p4."""
+    node = serving_member("p2", record(phase="active", members=("p1", "p2", "p4")))
+
+    query = node.client_requests(elsewhere=True)
+    order = node.step(ip.PutToSleep, request=-1)
+    commit = node.receive(ms.SleepCommit(DATABASE, SLEEP_EPOCH, INDEX), sender="p1")
+
+    assert {hop.peer for hop in query.action(fx.Route).hops} == {"p1", "p4"}
+    assert order.recipients(ms.SleepRequest) == ["p1", "p4"]
+    assert commit.recipients(ms.WakeIntent) == ["p1", "p4"]
+
+
+def test_P6_candidate_does_not_count_among_the_members_that_store_a_new_list() -> None:
+    """The leader p1 readmits p3, which has lost its data. The new list is valid only once it
+    overlaps every majority of the members, and the candidate is in none of them."""
+    node = serving_member("p1")
+    node.receive(NOMINATION_OF_P4, sender="p2")
+    node.receive(ms.JoinRequest(DATABASE, "a token", offer=member("p3")), sender="p3")
+    node.probe_returns()
+    node.receive(granted_promise(EPOCH + 1, "active", ready=True), sender="p2")
+    node.rqlited_reports(ip.VotersRemoved, epoch=EPOCH + 1, ok=True)
+
+    after_p4 = node.receive(ms.MembersStored(DATABASE, EPOCH + 1, stored=True), sender="p4")
+    after_p2 = node.receive(ms.MembersStored(DATABASE, EPOCH + 1, stored=True), sender="p2")
+
+    assert not after_p4.sent(ms.JoinOrder)
+    assert after_p2.recipients(ms.JoinOrder) == ["p3"]
+
+
+def test_row_of_an_incomplete_copy_is_erased_with_its_database() -> None:
+    """Nothing of a dropped database may stay in the store."""
+    node = ready_node("p2", *member_rows(record()), rows.Joining(DATABASE, join=3))
+
+    effects = node.receive(ms.Dropped(DATABASE), sender="p1")
+
+    assert f"joining/{DATABASE}" in effects.deleted_keys

@@ -13,9 +13,14 @@ from protocol.planner.plan import Group, plan, staying
 from protocol.planner.steps import next_generation, next_step
 from protocol.state.rounds import Step
 from protocol.wire.records import Member, Preference, enough
-from tests.protocol.bench import ID, peers, record
+from tests.protocol.samples import DATABASE, record
 
 EPOCH = 9
+
+
+def peers(nodes: str) -> tuple[str, ...]:
+    """Return the peer ids for a string of digits: ``12`` stands for p1 and p2."""
+    return tuple(f"p{digit}" for digit in nodes)
 
 
 def group(
@@ -31,7 +36,13 @@ def group(
     """Describe a group as its leader p1 knows it. Nodes are digits: in ``12+4``, p1 and p2 have
     joined, and p4 is a candidate. A dead member is also down, unless it is dead for lack of a
     vote."""
-    listed = record(members, phase="active", preference=Preference(1, replicas=wanted))
+    joined, _, candidates = members.partition("+")
+    listed = record(
+        phase="active",
+        members=peers(joined),
+        candidates=peers(candidates),
+        preference=Preference(1, replicas=wanted),
+    )
     unreachable = {*peers(down), *peers(dead)} - {*peers(voteless)}
     return Group(
         listed,
@@ -40,7 +51,9 @@ def group(
         peers(dead),
         peers(decommissioning),
         voters=tuple(
-            member.node_id(ID) for member in listed.joined if member.peer not in peers(voteless)
+            member.node_id(DATABASE)
+            for member in listed.joined
+            if member.peer not in peers(voteless)
         ),
         voteless=peers(voteless),
         **fields,
@@ -247,8 +260,8 @@ def test_P5_P53_every_step_for_every_group_of_up_to_five_members_is_safe() -> No
         assert len({m.peer for m in old} - {m.peer for m in new}) <= 1, ("one leaves", case)
         assert new - old <= {step.joiner}, ("only the joiner joins", case)
         assert len({*after.peers}) == len(after.peers), ("a node is listed once", case)
-        assert {m.node_id(ID) for m in old - new} <= {*step.remove_voters}, ("P53", case)
-        assert not {m.node_id(ID) for m in new} & {*step.remove_voters}, ("others vote", case)
+        assert {m.node_id(DATABASE) for m in old - new} <= {*step.remove_voters}, ("P53", case)
+        assert not {m.node_id(DATABASE) for m in new} & {*step.remove_voters}, ("others vote", case)
         assert after.counts("p1"), ("the leader cannot remove its own vote", case)
         assert len(new) >= min(len(old), case.record.wanted), ("it does not shrink", case)
         if step.kind == "remove":
