@@ -1,5 +1,5 @@
-# Torpor. `make` alone lists what there is; `make run` and `make test` install what they need, from the locks, by hash.
-# Needed on the machine: make and Python 3.11 to 3.13. No compiler. (PYTHON=/path/to/python3.11 names another interpreter.)
+# `make` alone lists the targets. Each target installs the packages that it needs, by hash from configs/lock/.
+# The machine needs make and Python 3.11 to 3.13, but no compiler. PYTHON=/path/to/python3.11 chooses another interpreter.
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -15,21 +15,22 @@ JOBS ?= 2
 MINUTES ?= 4
 SAMPLE ?= 200
 
-# Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
+# Packages are installed from wheels. Two pure-Python packages have none, and are built by tools whose versions are locked too.
 INSTALL := $(UV) pip install --quiet --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
 
-# The server and the client, as they stand in this tree: the command `torpor` and the package `torpor`.
+# TORPOR installs the server and the client from this tree in editable mode, which provides the command and the package `torpor`.
 PROJECTS := pyproject.toml runtime/client/pyproject.toml
 TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable . --editable runtime/client
 
-# Tests that only compute share the cores. Real nodes run with nothing beside them but one other test,
-# because Raft loses its leaders on a starved machine. A process takes whole files, with their fixtures,
-# in the order that tests/conftest.py gives them.
+# COMPUTE runs the tests that only compute, spread over JOBS processes. REAL runs the tests with real nodes.
+# The two kinds never run together, because Raft loses its leaders on a machine that is short of CPU time.
+# With REAL, each process takes whole files, so that their tests share fixtures, in the order that
+# tests/conftest.py gives them.
 BY_TEST := -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
 COMPUTE := $(PY) $(BY_TEST)
 REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
 
-# Text ends where code does. Whatever is generated has its own form.
+# Pages are wrapped at 100 columns, like the code. Generated pages are not formatted.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
 GENERATED := $(addprefix specs/,design/state-machines.md reference/cli.md reference/messages.md reference/settings.md)
 PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/*/*.md))
@@ -38,7 +39,7 @@ ifdef ONCE
 export ONCE
 endif
 
-# With it, each of the thousand processes that the tests start would compile our own code again.
+# If this variable were set, each of the thousand processes that the tests start would compile our own code again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
@@ -52,7 +53,7 @@ help:
 
 ##@ First steps
 
-run: install ## Start three nodes on fresh ports and data and walk through a database's life (ONCE=1: leave after the walk)
+run: install ## Start three nodes on free ports with new data, and walk through a database's life (ONCE=1: exit afterwards)
 	@$(PY) -m runtime.cli.demo
 
 test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a few minutes)
@@ -79,7 +80,7 @@ format: $(VENV)/.dev ## Format code and pages
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
 	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint-pages lint-code
 
-# These two take about equally long.
+# `lint` runs the next two targets in parallel. They take about equally long.
 lint-pages:
 	$(MDFORMAT) --check $(PAGES)
 
@@ -108,7 +109,7 @@ newest-python: $(UV)
 	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
 
 # These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
-# One of these few files takes most of the time, so the processes share its tests.
+# One of the files takes most of the time, so they are divided among the processes by test, not by file.
 FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py
 
 test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
@@ -119,16 +120,16 @@ test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLA
 
 ##@ Longer checks that only compute
 
-seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+seeds: $(VENV)/.run ## Simulate random scenarios of all kinds (SEEDS=2000 FIRST=1 JOBS=2; failing ones are shrunk and saved in failures/)
 	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
-lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+lives: dev ## Run random sequences of tenants' operations on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failing ones are shrunk and saved in failures/)
 	$(PY) -m tests.simulation search --lives $(LIVES) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
 fuzz: dev ## The property tests with the long profile (many minutes; a failure prints the command that replays it)
 	HYPOTHESIS_PROFILE=long $(PY) -m pytest --timeout=0 -m hypothesis $(ARGS)
 
-fuzz-parsers: dev ## Ten minutes of atheris for each parser of outside input (ARGS='hrana api': only these; failures/ gets what breaks)
+fuzz-parsers: dev ## Fuzz each parser of untrusted input with atheris for ten minutes (ARGS='hrana api': only these; failing inputs are saved in failures/)
 	for parser in $(or $(ARGS),hrana api statistics anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
 
 mutants: $(VENV)/.mutants ## Put random mistakes into a copy of the runtime, and print those that no test notices (SAMPLE=200 SEED=1 JOBS=2)
@@ -144,7 +145,7 @@ long: dev test-tools django-tests ## What is too long for CI: more seeds, furthe
 	$(MAKE) sick
 	$(MAKE) chaos
 
-chaos: dev disk-tools ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
+chaos: dev disk-tools ## Real nodes, 20 ms apart, with random faults of their machines; porcupine checks that the clients' results are linearizable (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 power: dev disk-tools ## Power cuts during and after each operation that changes files; nothing acknowledged may be lost (ARGS='--cuts 100' SEED=1)
@@ -183,7 +184,7 @@ console-libraries: $(VENV)/.dev ## Rebuild runtime/console/vendor from configs/c
 screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
 	$(PY) -m tests.console.screenshot
 
-durations: $(VENV)/.dev ## After .ci/run: refresh tests/durations.json, by which the longest files of real tests start first
+durations: $(VENV)/.dev ## After .ci/run: refresh tests/durations.json, which is used to start the longest files of real tests first
 	$(PY) -m tests.durations durations.tsv
 
 lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with the newest versions)
@@ -191,7 +192,7 @@ lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with th
 
 ##@ Building and cleaning
 
-dist: install ## Into dist/: wheels for `pip install dist/*.whl`, with rqlited; and the source distributions
+dist: install ## Build the source distributions and the wheels, which include rqlited, into dist/ (for `pip install dist/*.whl`)
 	rm -rf dist
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
 	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir dist runtime/client
@@ -201,7 +202,7 @@ clean: ## Remove what tests, tools and demos left
 	rm -rf .pytest_cache .ruff_cache .hypothesis .import_linter_cache dist
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -prune -exec rm -rf {} +
 
-distclean: clean ## The same, and the virtual environment with all that is installed in it
+distclean: clean ## Do what clean does, and remove the virtual environment with all that is installed in it
 	rm -rf $(VENV)
 
 # -------------------------------------------------------------------------------------------------------- installation
@@ -233,7 +234,7 @@ $(VENV)/.oldest: $(LOCK)/oldest.txt | $(UV)
 	@$(INSTALL) --target $(VENV)/oldest --requirement $<
 	@touch $@
 
-# An environment of its own, so that its versions need not agree with those of the node.
+# The documentation site is built in an environment of its own, so that its packages' versions need not agree with those of the node.
 $(VENV)/.docs: $(LOCK)/docs.txt | $(UV)
 	@$(UV) venv --quiet --clear --python $(PY) $(VENV)/docs
 	@$(UV) pip install --quiet --python $(VENV)/docs/bin/python --no-deps --require-hashes --requirement $<

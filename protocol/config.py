@@ -22,48 +22,58 @@ class Config:
     raft: int = 7000
     """The node's Raft address: the host and the one port at which all its replicas are reached."""
     known: tuple[Peer, ...] = ()
-    """Peers that count for majorities from the start, including this one. More are learned later.
-    Nothing else is assumed about a peer before its first heartbeat (P61)."""
+    """The nodes that count for majorities from the first step on, including this one. Further nodes
+    are learned from heartbeats. A listed node does not count as live before its first heartbeat has
+    arrived (P61)."""
     cluster: str = ""
     """The cluster's id (P60)."""
     health_interval: int = 10 * limits.SECOND
     """The time between two heartbeats (R45)."""
     replication_factor: int = 3
+    """The number of replicas that a new database gets by default."""
     hibernation_timeout: int = 60 * limits.SECOND
     """The idle time after which a database hibernates. 0 means that databases never sleep (R4)."""
     max_databases: int = 100
+    """How many databases may be awake on this node at once. Each of them takes one *slot*."""
     starts: int = 4
-    """How many databases may start concurrently."""
+    """How many rqlited processes may be starting on this node at once, unless it lags."""
     replace_after: int = 0
     """A member is replaced once its node has been down this long (R44). If this is 0, a member is
     replaced only when its node is retired."""
     rebalance_after: int = 0
-    """Replicas move to emptier nodes once the cluster has been healthy this long. If this is 0,
-    they never do."""
+    """Replicas move to nodes that have fewer, once the cluster has been healthy for this long. If
+    this is 0, replicas are never rebalanced."""
     maintenance: int = 0
-    """How long the others wait for this node after a planned stop (R68)."""
+    """How long the other nodes wait for this one to return from a planned stop, before they may
+    replace its replicas (R68)."""
     wake_behind: int = 0
-    """The delay from frequent reads of the sealed copy to a background wake. If this is 0, reads
-    cause no wake (R39)."""
+    """A hibernating database whose sealed file is read often is woken in the background after this
+    delay. If this is 0, such reads cause no wake (R39)."""
     stop_timeout: int = 5 * limits.SECOND
-    """The time from SIGTERM to SIGKILL."""
+    """How long an rqlited may take to exit after SIGTERM, before it gets SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE
+    """How long a wake may go without progress before its clients get an error."""
     leader_timeout: int = 400 * limits.MILLISECOND
-    """A check of a leader fails when the leader has not responded for this long."""
+    """When a follower checks whether its Raft leader still leads, the check fails after this time
+    without a confirmation."""
     addresses: tuple[str, ...] = ()
     """The addresses at which other nodes reach this one. Its heartbeats carry them, together with
     ``gateway`` and ``fingerprint``."""
     gateway: str = ""
+    """The ``host:port`` at which this node's gateway accepts queries that other nodes forward."""
     fingerprint: bytes = b""
+    """The SHA-256 of the TLS certificate of this node's gateway."""
     zone: str = ""
     """The failure domain of this node, or empty (``protocol.cluster.placement``)."""
     room_deadline: int = limits.ROOM_DEADLINE
-    """How long a request waits for a slot of ``max_databases``."""
+    """How long a request may wait until this node has a free slot of ``max_databases``, and the CPU
+    time, to wake or create its database."""
     bucket: str = ""
-    """The name of the bucket to which histories are uploaded. It is empty if there is no bucket."""
+    """The name of the backup's object store, to which the databases' histories are uploaded. It is
+    empty if the cluster has no bucket."""
     evict_after: int = 0
-    """How long a database sleeps before only the bucket keeps its files (H7). If this is 0,
-    databases are never evicted."""
+    """How long a database hibernates before it is *evicted*: its members delete their files, and
+    only the bucket keeps its data (H7). If this is 0, databases are never evicted."""
     release: str = ""
     """The version of Torpor, as it is shown to people."""
     protocols: tuple[int, int] = (OLDEST, NEWEST)
@@ -71,8 +81,8 @@ class Config:
     other values than the default."""
 
     def sleeps_after(self, record: Record) -> int:
-        """Return the idle time of this database before it hibernates (µs). 0 means that it never
-        hibernates."""
+        """Return how long the record's database must be idle before it hibernates (µs), or 0 if it
+        never hibernates. The database's own setting overrides ``hibernation_timeout``."""
         wanted = record.preference.sleep_after
         return self.hibernation_timeout if wanted < 0 else wanted
 

@@ -1,4 +1,5 @@
-"""The engine's outputs: values that describe what the driver must do.
+"""The engine's outputs: values that describe what the *driver* must do, which is the runtime or the
+simulator.
 
 One step returns one :class:`Effects`. **The order is part of the contract**, as with etcd raft's
 ``Ready``:
@@ -12,7 +13,10 @@ One step returns one :class:`Effects`. **The order is part of the contract**, as
 
 A driver may batch steps: all their writes in order in one transaction, then the rest in order.
 
-The effects that gateway workers receive unchanged are defined in :mod:`protocol.workers`.
+Most actions name a database by ``incarnation``, which identifies one life of its name, or by
+``internal``, its internal name (:mod:`protocol.ids`). A ``run`` is the number of one start of an
+rqlited process. The effects that gateway workers receive unchanged are defined in
+:mod:`protocol.workers`.
 """
 
 from __future__ import annotations
@@ -67,7 +71,8 @@ Mode = Literal["bootstrap", "join", "restart"]
 
 @frozen
 class Write:
-    """One durable row. ``value`` replaces what the key had; None deletes the key."""
+    """A change of one row in the node's store. ``value`` replaces the row under ``key``, and None
+    deletes that row."""
 
     key: str
     value: bytes | None
@@ -75,50 +80,57 @@ class Write:
 
 @frozen
 class Start:
-    """Start rqlited on the incarnation's directory. → ProcessReady at most once, then exactly one
-    ProcessExited."""
+    """Start rqlited on the directory of this node's replica. → ProcessReady at most once, and then
+    exactly one ProcessExited."""
 
     internal: str
     incarnation: str
     run: int
     mode: Mode
-    """``bootstrap`` starts no process. It fetches the origin from ``sources`` as :class:`Fetch`
-    does, begins the generation, durably writes a directory whose snapshot has the origin and
-    ``voters``, and exits with ``bootstrapped``. A directory of this ``node_id`` stays (P12).
-    ``join`` creates an empty directory, and joins the members in ``join``. ``restart`` needs the
-    marker and the Raft state, or exits at once with ``data_missing`` (P54). It also joins the
-    members in ``join``, which may not know it yet."""
+    """How the replica starts.
+
+    ``bootstrap`` starts no process. It fetches the generation's origin from ``sources`` as
+    :class:`Fetch` does, and begins the generation in the history. It then durably writes a Raft
+    directory whose snapshot has the origin and ``voters``, and ends with the cause
+    ``bootstrapped``. An existing directory of this ``node_id`` is kept (P12).
+
+    ``join`` creates an empty directory, and joins the members at the Raft addresses in ``join``.
+
+    ``restart`` needs the directory's marker file and its Raft state, or ends at once with
+    ``data_missing`` (P54). It also joins the members in ``join``, which may not know this member
+    yet."""
     node_id: str
     join: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
-    """The other members of the database."""
+    """The peer ids of the database's other members, from which a bootstrap fetches the origin."""
     votes: bool = True
     """If false, the member joins as a non-voter."""
     incomplete: bool = False
-    """If true, the member has not caught up yet, so its log may be blank. Without ``join``, it
-    waits for a leader that knows it. Any other ``restart`` on a blank log exits with
-    ``data_missing``."""
+    """If true, the member has not caught up with the others yet, so its log may be empty. If
+    ``join`` is empty too, it waits until a leader contacts it. If this is false, a ``restart`` on
+    an empty log ends with ``data_missing``."""
     generation: Generation = FIRST_GENERATION
     """The generation, and so the Raft group, to which the member belongs."""
     voters: tuple[tuple[str, str], ...] = ()
     """For ``bootstrap``: the (node id, Raft address) pairs of the first configuration."""
     accepts: bool = True
-    """If false, no Raft connection may reach this rqlited, because its node is not at the address
-    in the record. That address may have been another member's, and Raft does not check whom it has
-    reached, so a member could count its own vote twice (P79)."""
+    """If false, this rqlited must get no incoming Raft connections, because its node has moved away
+    from the address in the database's record. The new address may have been another member's, and
+    Raft does not check whom it has reached, so a member could count its own vote twice (P79)."""
 
 
 @frozen
 class Fetch:
-    """Make this node's history of the incarnation hold ``generation.origin`` and ``generation.end``
-    durably, by itself: by hard links if they are on this node, else from ``sources``, else from the
-    bucket. Once the generation is published, those positions may expire, and ``generation.start``
-    is enough. → Fetched with the same ``request``, always.
+    """Store the data of the positions ``generation.origin`` and ``generation.end`` durably in this
+    node's history of the database, so that it depends on no other history. The files are
+    hard-linked if they are on this node, and otherwise come from the nodes in ``sources``, or from
+    the bucket. Once the generation is published, those positions may have expired, and
+    ``generation.start`` is enough. → Fetched with the same ``request``, always.
 
-    It is idempotent, and a repetition joins a running fetch. A log's tail that is not known to be
-    committed is kept as *provisional*, under its ``LogEnd``, and is no history yet. So it does no
-    harm to fetch a successor that is never chosen.
-    """
+    A fetch is idempotent, and a repeated one joins the fetch that is running. The last entries of a
+    log that are not known to be committed are kept apart as *provisional*, under their ``LogEnd``,
+    and are not part of the history yet. So it does no harm to fetch a generation that is never
+    chosen."""
 
     request: int
     internal: str
@@ -129,10 +141,10 @@ class Fetch:
 
 @frozen
 class BeginGeneration:
-    """Begin a generation that has been published. History links the generation to its origin, and
-    promotes the provisional tail through ``generation.end``. An older generation's Raft directory
-    is then set aside, and deleted once nothing of it is needed. This effect is idempotent, and has
-    no outcome."""
+    """Add a published generation to this node's history of the database. The history links the
+    generation to its origin, and the provisional entries up to ``generation.end`` become part of
+    it. An older generation's Raft directory is then set aside, and deleted once nothing of it is
+    needed. This effect is idempotent, and has no outcome."""
 
     internal: str
     incarnation: str
@@ -141,9 +153,10 @@ class BeginGeneration:
 
 @frozen
 class Archive:
-    """Copy the log's writes up to index ``through``, which is known to be committed (H1), into the
-    history, perhaps with a ``checkpoint``. With a ``request``, also copy those that the replica's
-    snapshot includes, and find the last write of the log. → Archived, always."""
+    """Copy the writes of the replica's Raft log into the database's history, up to the index
+    ``through``, which is known to be committed (H1). If ``checkpoint`` is true, a checkpoint of the
+    pages may be made too. If ``request`` is not 0, also copy the writes that the replica's snapshot
+    includes, and find the last write of the log. → Archived, always."""
 
     internal: str
     incarnation: str
@@ -155,8 +168,9 @@ class Archive:
 
 @frozen
 class ReadLogEnd:
-    """Read the last entry of a stopped replica's log, and keep the tail that is not archived as
-    provisional, so that peers can fetch it. → LogEndRead with the same ``request``, always."""
+    """Find the last entry of a stopped replica's Raft log. The entries that are not archived yet
+    are kept as *provisional* files (see :class:`Fetch`), so that other nodes can fetch them.
+    → LogEndRead with the same ``request``, always."""
 
     request: int
     internal: str
@@ -166,24 +180,27 @@ class ReadLogEnd:
 
 @frozen
 class Upload:
-    """Put what the bucket lacks of this node's history of the incarnation. If nothing is new, that
-    costs no request. → Uploaded, always. Success means that the bucket has all writes up to
-    ``through``."""
+    """Upload those parts of this node's history of the database that the bucket lacks. If the
+    history has nothing new, no request is sent to the bucket. → Uploaded, always. Success means
+    that the bucket has all writes up to ``through``."""
 
     internal: str
     incarnation: str
     through: Position
     verify: bool = False
-    """Also read back all that ``through`` needs (H7). If this node has no files of the history, the
-    upload succeeds at once, and is not ``verified``."""
+    """If true, also read back from the bucket all that a restore to ``through`` needs (H7). If this
+    node has no files of the history, the upload succeeds at once, but is not reported as
+    ``verified``."""
     listed: bool = False
-    """Find out how far the bucket reaches, even if nothing is new."""
+    """If true, find out up to which position the bucket has the database's writes, even if there is
+    nothing new to upload."""
 
 
 @frozen
 class Evict:
-    """Delete this node's history of the incarnation, and the Raft directories of generations before
-    ``generation``. It has no outcome. A later Fetch waits for it."""
+    """Delete this node's history of the database, and the Raft directories of the generations
+    before ``generation``, because the bucket has the data. This effect has no outcome. A later
+    Fetch waits until the deletion is done."""
 
     internal: str
     incarnation: str
@@ -192,8 +209,9 @@ class Evict:
 
 @frozen
 class CheckRestore:
-    """Check whether a starting rqlited is still restoring the snapshot of ``seal``, and so takes no
-    part in Raft yet. In doubt the result is no. → RestoreChecked, always."""
+    """Check whether a starting rqlited is still restoring the snapshot that ``seal`` describes, and
+    so takes no part in Raft yet. If that is uncertain, the result is no. ``requester`` and
+    ``number`` identify the ``CurrentRequest`` that waits for it. → RestoreChecked, always."""
 
     internal: str
     incarnation: str
@@ -204,10 +222,13 @@ class CheckRestore:
 
 @frozen
 class Probe:
-    """Read a ready rqlited's index, leader, voters and sizes, after a strong read if ``strong``.
-    → Probed with the same ``token``, always. A paused rqlited whose gate is open is not resumed,
-    unless its leader or voters have changed. Its index then covers all its writes, but maybe not
-    the strong reads after them."""
+    """Read the status of a ready rqlited: its applied index, whether it leads, the voters, and its
+    sizes. If ``strong`` is true, make a strong read first. → Probed with the same ``token``,
+    always.
+
+    A paused rqlited whose gate is open is not resumed for this, unless its leader or its voters
+    have changed. The reported index then covers all its writes, but perhaps not the log entries of
+    later strong reads."""
 
     incarnation: str
     run: int
@@ -217,8 +238,9 @@ class Probe:
 
 @frozen
 class Pause:
-    """Treat an rqlited as paused, unless it is in use again. With ``stops`` it gets SIGSTOP. The
-    next use ends the pause at once, so no other effect has to know about it."""
+    """Mark an rqlited as paused, unless it is in use again by now. If ``stops`` is true, as it is
+    for a leader, the process also gets SIGSTOP. The runtime ends the pause at the next use, so no
+    other effect has to know about it."""
 
     incarnation: str
     run: int
@@ -227,7 +249,7 @@ class Pause:
 
 @frozen
 class Resume:
-    """Use an rqlited for a moment, which ends its pause. → UsageChanged."""
+    """End the pause of an rqlited, by marking it as in use for a moment. → UsageChanged."""
 
     incarnation: str
     run: int
@@ -235,9 +257,9 @@ class Resume:
 
 @frozen
 class CheckFollowers:
-    """Compare the logs and terms of the members at these Raft addresses with this leader's log. The
-    leader is not resumed for that. → FollowersChecked with the same ``token``, unless the run
-    ends."""
+    """Query the followers at these Raft addresses for their terms and the ends of their logs, and
+    compare those with the local leader's. A paused leader is not resumed for that.
+    → FollowersChecked with the same ``token``, unless the leader's process ends."""
 
     incarnation: str
     run: int
@@ -249,8 +271,9 @@ class CheckFollowers:
 
 @frozen
 class StepDown:
-    """Make this rqlited a follower without a leader, in the next term. The writes that wait in it
-    end with an unknown outcome. → LeaderChanged, unless that fails."""
+    """Make the local rqlited give up its leadership: it becomes a follower without a leader, in the
+    next Raft term. Its pending writes end with an unknown outcome. → LeaderChanged, unless that
+    fails."""
 
     incarnation: str
     run: int
@@ -260,8 +283,9 @@ class StepDown:
 
 @frozen
 class Depose:
-    """If the members at ``needed`` of these Raft addresses respond, and none leads, make those
-    members and this one step down. → Deposed, only if that has succeeded."""
+    """End the current Raft term through the other members' Raft ports. If at least ``needed`` of
+    ``addresses`` respond, and none of them leads, then those members and the local rqlited become
+    followers without a leader. → Deposed, only if that has succeeded."""
 
     incarnation: str
     run: int
@@ -273,11 +297,12 @@ class Depose:
 
 @frozen
 class Campaign:
-    """Send Raft's ``TimeoutNow`` to this rqlited, so that it starts an election. Nothing is sent
-    after ``deadline`` (µs, the clock of the inputs), or once it has reported a leader more than
-    ``leaders_seen`` times: the pre-vote says nothing about that leader's leases (P80).
+    """Send Raft's ``TimeoutNow`` to the local rqlited, so that it starts an election. Nothing is
+    sent after ``deadline`` (µs, on the clock of the inputs). Nor is it sent if rqlited has reported
+    a leader more than ``leaders_seen`` times, because the pre-vote did not wait for the leases of
+    that newer leader (P80).
 
-    → LeaderChanged if it wins. Raft does not report a defeat. → CampaignEnded with the same
+    → LeaderChanged if rqlited wins. Raft does not report a defeat. → CampaignEnded with the same
     ``token`` if nothing was sent, or a moment after the members at the Raft addresses
     ``supporters`` have voted. If they are slow, there may be no outcome."""
 
@@ -291,8 +316,8 @@ class Campaign:
 
 @frozen
 class CheckLeader:
-    """Ask the member at this Raft address whether it leads, until it says so, or for
-    ``timeout`` µs. → LeaderChecked with the same ``token``, unless the run ends."""
+    """Query the member at this Raft address until it confirms that it is the leader, but for at
+    most ``timeout`` µs. → LeaderChecked with the same ``token``, unless the local rqlited ends."""
 
     incarnation: str
     run: int
@@ -315,8 +340,8 @@ class RemoveVoters:
 
 @frozen
 class Snapshot:
-    """Checkpoint the WAL into the database file and read the applied index. → Snapshotted,
-    always."""
+    """Make rqlited take a snapshot, which checkpoints its WAL into the database file, and read its
+    applied index. → Snapshotted, always."""
 
     incarnation: str
     run: int
@@ -324,8 +349,8 @@ class Snapshot:
 
 @frozen
 class Contents:
-    """Compute a digest of the replica's data. Replicas with equal data have equal digests. →
-    ContentsRead, unless the run has ended."""
+    """Compute a digest of the replica's data. Replicas with equal data have equal digests.
+    → ContentsRead, unless the replica's rqlited has ended."""
 
     internal: str
     incarnation: str
@@ -334,9 +359,9 @@ class Contents:
 
 @frozen
 class Terminate:
-    """Send SIGTERM now, and SIGKILL after ``kill_after`` microseconds (0: SIGKILL now). The exit
-    comes back as ProcessExited. If ``run`` is not the current run, nothing happens. A second one
-    sends no further SIGTERM, and may only bring the SIGKILL forward."""
+    """Send rqlited SIGTERM now, and SIGKILL after ``kill_after`` µs, or at once if that is 0. Its
+    exit is reported as ProcessExited. Nothing happens if ``run`` is not the current run. A second
+    Terminate sends no further SIGTERM, and can only bring the SIGKILL forward."""
 
     incarnation: str
     run: int
@@ -345,27 +370,30 @@ class Terminate:
 
 @frozen
 class RemoveReplica:
-    """Give up a stopped replica's directory. If its database was dropped, the rest of its log goes
-    into its history, for an undrop. Otherwise it is set aside."""
+    """Remove the directory of a stopped replica. If its database was dropped, the rest of its log
+    is first archived in the history, so that the drop can be undone. Otherwise the directory is set
+    aside, and deleted later."""
 
     internal: str
     incarnation: str
     record: Record | None = None
-    """The database's last record, if this node was a member. A majority of the members in that
-    record has each write."""
+    """The database's last record, if this node was a member. Each acknowledged write is on a
+    majority of the members that this record lists."""
     log: Literal["complete", "partial", "unstarted"] = "partial"
-    """The state of the replica's log. A ``partial`` log may lack what this member has acknowledged.
-    ``unstarted`` means that there is no log, because this member has not bootstrapped the record's
-    generation."""
+    """The state of the replica's Raft log. A ``partial`` log may lack entries that this member has
+    acknowledged. ``unstarted`` means that there is no log, because this member has not bootstrapped
+    the record's generation."""
     prepared: bool = False
-    """Whether this member has prepared the drop, as a majority has. An undrop needs their records,
-    so the runtime stores that of such a member durably before the step's writes erase it."""
+    """Whether this member has prepared the drop, which a majority of the members has done. An
+    undrop needs the ``record`` from each of those, so the runtime saves it durably before this
+    step's writes erase it from the store."""
 
 
 @frozen
 class Gate:
-    """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
-    the rqlited at port ``http``. Generations only grow within a process. → GateAck from each."""
+    """Open or close the database's gate in the gateway worker ``worker``, or in all workers if that
+    is None. An open gate admits queries to the rqlited at the port ``http``. ``generation`` counts
+    the changes of this gate, and only grows while the node runs. → GateAck from each worker."""
 
     worker: int | None
     app: str
@@ -375,15 +403,16 @@ class Gate:
     open: bool
     http: int
     handover: bool = False
-    """The gate is closed for a change of leader. Queries wait for it, and try no other member."""
+    """Whether the gate is closed only for a planned change of leader. Queries then wait until it
+    opens again, and do not try another member."""
 
 
 @frozen
 class Answer:
     """The response to a :class:`protocol.inputs.DatabaseRequest` or an operator's command.
 
-    ``problem`` None means success. For a query, an earlier :class:`Gate` has opened the gate. For a
-    command (``request`` is negative), ``detail`` describes the result.
+    ``problem`` None means success. For a query, success also means that an earlier :class:`Gate`
+    has opened the gate. For a command (``request`` is negative), ``detail`` describes the result.
     """
 
     request: int
@@ -393,13 +422,13 @@ class Answer:
 
 @frozen
 class Halt:
-    """Shut down as on SIGTERM after this step's effects, and report ``reason`` (one line). Nothing
-    may restart the process automatically."""
+    """Shut the node down as on SIGTERM, after the other effects of this step, and report
+    ``reason``, which is one line. The node must not be restarted automatically."""
 
     reason: str
     rolled_back: bool = False
-    """If true, ``reason`` is the evidence that the data directory has gone back in time. No node
-    may run on that directory again (P71)."""
+    """If true, the data directory has been rolled back to an earlier state, and ``reason`` is the
+    evidence. No node may run on that directory again (P71)."""
 
 
 @frozen
@@ -411,9 +440,10 @@ class Limits:
 
 @frozen
 class KeepCopy:
-    """A clean stop has left the database file with the contents that ``seal`` names. The runtime
-    records the file's identity, syncs the file, and then stores the record beside it, so that a
-    later process can recognize the file. There is no outcome."""
+    """Note that rqlited has stopped cleanly, and that its database file has the contents which
+    ``seal`` describes. The runtime syncs the file, and stores the seal beside it with the file's
+    inode, size and times. So even after a restart, the node can tell whether the file is unchanged.
+    This effect has no outcome."""
 
     internal: str
     incarnation: str
@@ -422,26 +452,31 @@ class KeepCopy:
 
 @frozen
 class SealedCopy:
-    """Grant (``open``) or revoke the permission of ``worker`` to read the file that a clean stop
-    has left. A grant responds to :class:`protocol.inputs.ReadSealed`, and means that the copy was
-    current after that request (P35). → SealedAck"""
+    """Grant (``open``) or revoke a gateway worker's permission to read the *sealed copy*, which is
+    the database file of a hibernating replica. A grant responds to
+    :class:`protocol.inputs.ReadSealed`, and means that the file had every write at some time after
+    that request (P35). → SealedAck, after a revocation."""
 
     worker: int
     app: str
     name: str
     incarnation: str = ""
-    """This is empty if the node has no copy to read. The worker then acknowledges nothing."""
+    """The database's incarnation, or empty if this node has no copy that the worker could read. In
+    that case the worker sends no acknowledgement."""
     internal: str = ""
     generation: int = 0
-    """Within a process, generations only grow."""
+    """The version of the permission, which only grows while the node runs. The worker's
+    acknowledgement repeats it, so that a late acknowledgement is recognized."""
     open: bool = False
     hops: tuple[Hop, ...] = ()
-    """Gateways that may have a copy, the best first, when this node has none."""
+    """If this node has no copy, the gateways of other members that may have one, the best first."""
     seal: Seal | None = None
-    """With ``open``: the runtime passes the permission on only if the file is still the one that a
-    :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy."""
+    """The seal that a granted copy must have. The runtime passes the grant on only if the file is
+    unchanged since the :class:`KeepCopy` with this seal. Otherwise it reports to the worker that
+    there is no copy."""
     retry: bool = False
-    """Without ``open``: the copy is readable again once an imminent start has begun."""
+    """Whether a worker that gets no permission should request it again soon. That is so if rqlited
+    is about to start, because the copy is readable again once the start has begun."""
 
 
 Action = (
@@ -492,16 +527,17 @@ class Send:
 
 @frozen
 class Decision:
-    """What the engine did, and why. Logs, golden traces and timelines all show this one text."""
+    """A log entry that says what the engine did, and why. The node's log, the simulator's traces
+    and its timelines all show this same text."""
 
     event: str
     """The name of the event (R60), or a short verb phrase."""
     database: str = ""
-    """The internal name, or empty."""
+    """The internal name of the database concerned, or empty."""
     because: str = ""
     """The reason, in plain words."""
     invariant: str = ""
-    """The number of the invariant that the decision follows, or empty."""
+    """The number of the rule or requirement behind the decision, such as ``P32``, or empty."""
     fields: tuple[tuple[str, str | int | float], ...] = ()
     """Structured fields for the log."""
 

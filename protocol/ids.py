@@ -20,14 +20,16 @@ from attrs import field, frozen
 from protocol import limits
 
 Peer = str
-"""A libp2p peer id, base58. Coordinators are the lowest in plain lexicographic order (R46)."""
+"""A node's id, which is its libp2p peer id in base58. Where nodes need a coordinator, the one whose
+id sorts lowest as a string tries first (R46)."""
 
 _PART = re.compile(r"[a-z0-9](?:[a-z0-9_-]*[a-z0-9])?")
 _INTERNAL = re.compile(r"((?:[a-z0-9-]|__)+)_([a-z0-9][a-z0-9_-]*)")
 
 
 class InvalidName(ValueError):
-    """An application's or a database's name is invalid (R3). The text may be shown to a client."""
+    """The name of an application or of a database is invalid (R3). The error's message may be shown
+    to a client."""
 
 
 def _valid(kind: str, text: object) -> str:
@@ -45,7 +47,8 @@ def _valid(kind: str, text: object) -> str:
 
 @frozen(order=True)
 class DatabaseName:
-    """The name that a client uses, scoped by its application (R3). Raises :class:`InvalidName`."""
+    """A database's name as a client uses it, together with the name of its application (R3). The
+    constructor raises :class:`InvalidName` if either is invalid."""
 
     app: str = field(
         validator=lambda _self, _attribute, value: _valid("application name", value) and None
@@ -56,8 +59,8 @@ class DatabaseName:
 
     @property
     def internal(self) -> str:
-        """The internal name, which is unique for each pair of application and name. It is also the
-        name of the data directory (R50)."""
+        """The internal name, which is unique for each pair of application and name. It also names
+        the database's folder in the data directory (R50)."""
         return f"{self.app.replace('_', '__')}_{self.name}"
 
     @staticmethod
@@ -87,7 +90,8 @@ def label_of(internal: str) -> str:
 
 
 class Dot(NamedTuple):
-    """The n-th creation by one store. A causal context is a set of these (P14, P20)."""
+    """Identifies one creation of a database: the ``n``-th that the node with the store id ``store``
+    has begun. A node's causal context is the set of the dots that it has seen (P14, P20)."""
 
     store: str
     n: int
@@ -100,27 +104,30 @@ def incarnation_id(dot: Dot, nonce: str) -> str:
 
 
 def dot_of(incarnation: str) -> Dot:
-    """Return the dot in an incarnation's id. Raises ValueError if the text is not such an id."""
+    """Return the store id and the number with which an incarnation's id begins. Raises ValueError
+    if the text is not such an id."""
     store, n, _nonce = incarnation.split("-")
     return Dot(store, int(n))
 
 
 def node_id(peer: Peer, incarnation: str, generation: int, join: int) -> str:
-    """Return a member's Raft server id. A member that has lost its data gets a new ``join`` stamp,
-    so it never returns with its old vote (P54). The id omits the address, because a member that
-    gets a new address keeps its identity."""
+    """Return a member's server id in Raft. A member that has lost its data rejoins with a new
+    ``join`` number, so Raft never takes it for the voter that it once was (P54). The id omits the
+    address, because a member that gets a new address keeps its identity."""
     return f"{peer}.{incarnation}.{generation}.{join}"
 
 
 def derived(seed: bytes, *parts: object, size: int = 8) -> str:
-    """Derive ``size`` bytes from ``seed`` and ``parts``, and return them in hex. The seed is
-    entropy from an input, because the engine has no random source."""
+    """Return a pseudo-random id of ``size`` bytes in hex, which is a keyed hash of ``parts``. The
+    engine has no source of randomness, so a caller that needs some passes the entropy of the
+    ``Boot`` input as ``seed``."""
     text = "\x1f".join(str(part) for part in parts).encode()
     return hashlib.blake2b(text, key=seed[:64], digest_size=size).hexdigest()
 
 
 def check_pattern(pattern: str) -> None:
-    """Raise :class:`InvalidName` unless this is a database name, in which ``*`` is a wildcard."""
+    """Raise :class:`InvalidName` unless ``pattern`` is a valid database name, apart from any ``*``
+    wildcards in it."""
     try:
         DatabaseName("a", pattern.replace("*", "a"))
     except InvalidName:

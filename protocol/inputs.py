@@ -1,11 +1,13 @@
 """The engine's inputs. Only an input to ``Node.step`` changes a node's state.
 
-Each carries ``now``: integer µs on the node's monotonic clock, which never goes back within a
-process. The outcome of an effect is an input too. It repeats the effect's ids (``incarnation``,
-``run``), so that the engine can ignore the late outcome of an older run.
+Each input carries ``now``, which is the time in µs on the node's monotonic clock, and never goes
+back within a process. The outcome of an effect is an input too. It repeats the effect's
+``incarnation`` and ``run``, the number of one start of an rqlited, so that the engine can ignore
+the late outcome of an earlier run.
 
-``request`` is unique within a process, positive for gateways and negative for operators' commands.
-Each gets exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
+An input that needs a response has a number, ``request``, which is unique within a process. It is
+positive for the requests of gateways, and negative for operators' commands. Each request gets
+exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
 :class:`protocol.effects.Described`.
 
 The inputs that gateway workers send are defined in :mod:`protocol.workers`.
@@ -49,19 +51,27 @@ Cause = Literal[
     "crashed",
     "data_diverged",
 ]
-"""Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
-absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``). A
-bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin.
-``data_damaged``: its node has ended it, because a restart did not repair its pages; or it never
-started, because its snapshot is damaged and history could not replace it. ``data_diverged``: it
-never started, because it lacks writes that its history has. It is not rebuilt, since the other
-members probably lack them too."""
+"""Why an rqlited has ended, or was never started. The causes that need an explanation are:
+
+``stopped``: It has exited with status 0 after the node's SIGTERM.
+
+``data_missing``, ``data_foreign``: It was not started, because its data is absent (P54), or is from
+another major version of rqlite.
+
+``bootstrapped``, ``origin_missing``: A bootstrap has succeeded, or has failed because nobody
+supplied the generation's origin.
+
+``data_damaged``: The node has ended it, because a restart did not repair its pages. Or it was not
+started, because its snapshot is damaged and history could not replace that.
+
+``data_diverged``: It was not started, because the replica lacks writes that its history has. Such a
+replica is not rebuilt, since the other members probably lack those writes too."""
 
 
 @frozen
 class Boot:
-    """The first input of every process. The runtime has already stopped every rqlited that an
-    earlier process left behind."""
+    """The first input that the engine gets after each start of the node. The runtime has already
+    stopped every rqlited that the node's previous process left behind."""
 
     now: int
     entropy: bytes
@@ -69,14 +79,14 @@ class Boot:
     rows: tuple[tuple[str, bytes], ...] = ()
     """Every (key, value) that :class:`protocol.effects.Write` has left in the store."""
     found: bool = False
-    """Whether this process bootstraps the cluster (P60). Any other process with an empty store
-    syncs first (P61)."""
+    """Whether this node *founds* a new cluster with this start (P60). Any other node with an empty
+    store must first sync its directory from the others (P61)."""
 
 
 @frozen
 class Tick:
-    """Time has passed. The driver sends this when ``Node.deadline`` is reached. Every input, not
-    only this one, expires the passed deadlines first (P7)."""
+    """Time has passed. The driver sends this input when the time ``Node.deadline`` is reached. It
+    has no handler of its own, because every input first runs the timers that have expired (P7)."""
 
     now: int
 
@@ -92,7 +102,8 @@ class Received:
 
 @frozen
 class PeerConnected:
-    """A node with the cluster's secret has connected. Only heartbeats make it count as live."""
+    """A node that knows the cluster's secret has connected. It does not count as live until its
+    heartbeat arrives."""
 
     now: int
     peer: str
@@ -100,8 +111,9 @@ class PeerConnected:
 
 @frozen
 class CreateFrom:
-    """An operator creates a database with the contents of ``origin``: a fork, an import or an
-    undrop. It fails if the name exists. The answer's detail is the new incarnation (H6)."""
+    """An operator creates a database with the contents of ``origin``, for a fork, an import or an
+    undrop. The command fails if the name exists. On success, the ``detail`` of the answer is the id
+    of the new incarnation (H6)."""
 
     now: int
     request: int
@@ -113,15 +125,17 @@ class CreateFrom:
     replicas: int = 0
     """The wanted number of members. 0 means the number in the settings."""
     expires: int = 0
-    """See :attr:`protocol.wire.records.Creation.expires`."""
+    """When the new database is dropped automatically, in Unix seconds. 0 means never."""
     evicted: bool = False
-    """The bucket has the origin, and no member fetches it before the first use."""
+    """If true, the origin's data is in the bucket, and no member fetches it before the database is
+    first used."""
 
 
 @frozen
 class Restore:
-    """An operator replaces a database's contents by those of ``origin``, in a new generation (H4).
-    On success this node's record has that generation, and a receipt under ``key``."""
+    """An operator replaces a database's contents by those of ``origin``, which begins a new
+    generation (H4). When the command succeeds, this node's record of the database has that
+    generation, and a receipt with the idempotency key ``key``."""
 
     now: int
     request: int
@@ -133,14 +147,16 @@ class Restore:
     sources: tuple[str, ...] = ()
     """Nodes that have the origin's history, besides the members."""
     unless_after: Position | None = None
-    """If the log ends after this position, the contents stay. The receipt's ``undo`` is that end,
-    so it tells which happened."""
+    """Makes the restore conditional: if the database's Raft log ends after this position, its
+    contents stay as they are. The receipt's ``undo`` is the end of that log, so the caller can see
+    whether the contents were replaced."""
 
 
 @frozen
 class Recover:
-    """An operator gives up the members that are retired or have lost their data, if those are half
-    or more. The database continues from the newest copy that is left, and may lose writes (P68)."""
+    """An operator recovers a database that has no quorum, because half or more of its members are
+    retired or have lost their data. The database continues from the newest copy that is left, and
+    may lose writes (P68)."""
 
     now: int
     request: int
@@ -150,7 +166,8 @@ class Recover:
     bucket: Position | None = None
     """The newest position that the bucket can restore."""
     record: Record | None = None
-    """The bucket's copy of the record, if no node that is left has heard of the database."""
+    """The bucket's copy of the database's record, if none of the remaining nodes has a record of
+    it."""
 
 
 @frozen
@@ -161,13 +178,14 @@ class Retire:
     request: int
     peer: str
     force: Literal["", "running", "lose-writes"] = ""
-    """``running`` retires the node although it runs. ``lose-writes`` retires it even if it has
-    writes that no other node has."""
+    """Which checks to skip. ``running`` retires the node although it is still running.
+    ``lose-writes`` retires it even if it has writes that no other node has."""
     responds: bool = False
-    """Whether the node has just responded to the runtime. Liveness cannot tell that, because a node
-    stays live for three heartbeats after it dies."""
+    """Whether ``peer`` has just responded to a request from this node's runtime. Heartbeats cannot
+    show that, because a dead node counts as live until it has missed three of them."""
     sole_writes: tuple[str, ...] = ()
-    """With ``running``, the ``app/name`` of each database whose newest log only that node has."""
+    """If ``force`` is ``running``, the ``app/name`` of each database whose newest writes may be
+    only on ``peer``."""
 
 
 @frozen
@@ -200,9 +218,10 @@ class Decommission:
 
 @frozen
 class DiskChanged:
-    """The disk's usage has changed. ``short``: free space is below the reserve (P37). ``spare``:
-    free bytes above the reserve. ``stored``: the bytes of all replicas here. ``exhausted``: so
-    little is free that no member of a replicated database starts."""
+    """The usage of this node's disk has changed. ``short`` says that the free space is below
+    ``node.disk_reserve`` (P37), and ``exhausted`` that so little is free that no member of a
+    replicated database starts. ``spare`` is the free bytes above the reserve, and ``stored`` the
+    bytes of all replicas on this node."""
 
     now: int
     short: bool
@@ -222,8 +241,9 @@ class RqlitedChecked:
 
 @frozen
 class PortsChecked:
-    """This node has tried the ports of ``peer`` while that ran as ``process``, and cannot connect
-    to those in ``closed`` (P78). For a peer that is down, both are empty."""
+    """This node has tried to connect to the ports of ``peer``, and has failed at those in
+    ``closed`` (P78). ``process`` is the id of the process that was running on ``peer`` then. If the
+    peer is down, ``process`` and ``closed`` are both empty."""
 
     now: int
     peer: str
@@ -233,8 +253,9 @@ class PortsChecked:
 
 @frozen
 class DegradationChanged:
-    """The detector of gray failures has a new verdict on ``peer``, which may be this node (P82).
-    None means that the node is no longer degraded."""
+    """The node ``peer``, which may be this one, has become degraded, has recovered, or is degraded
+    for another reason (P82). ``verdict`` names its gray failure, such as a slow disk, and is None
+    if it has recovered."""
 
     now: int
     peer: str
@@ -243,8 +264,8 @@ class DegradationChanged:
 
 @frozen
 class Stopping:
-    """This process was told to stop. It exits once the engine has set ``may_exit`` in its state,
-    and its last requests are answered (R68)."""
+    """The node's process has been requested to shut down. It exits once the engine has set
+    ``may_exit`` in its state, and its last requests are answered (R68)."""
 
     now: int
 
@@ -256,12 +277,13 @@ class PutToSleep:
     now: int
     request: int
     incarnation: str = ""
-    """If this is empty, the order applies to all databases that are awake."""
+    """The database that should hibernate. If this is empty, all databases that are awake should."""
 
 
 @frozen
 class SetPreference:
-    """An operator overrides the settings for one database. See ``records.Preference``."""
+    """An operator overrides the hibernation timeout, the number of replicas and the size limit of
+    one database. :class:`protocol.wire.records.Preference` explains the values."""
 
     now: int
     request: int
@@ -269,13 +291,15 @@ class SetPreference:
     sleep_after: int
     replicas: int
     inherited: bool = False
-    """``replicas`` is what an existing database had, so it may be a number that is not offered."""
+    """Whether ``replicas`` was taken over from an existing database. It is then accepted even if it
+    is not one of the numbers that users can choose."""
     max_size: int = 0
 
 
 @frozen
 class SetBookmark:
-    """Give a name to a position in a database's history. Without a position, delete the name."""
+    """An operator gives a name to a position in a database's history. If ``position`` is None, the
+    bookmark of that name is deleted."""
 
     now: int
     request: int
@@ -286,8 +310,9 @@ class SetBookmark:
 
 @frozen
 class DropDatabase:
-    """An operator drops a database (R8). ``without_data``: of a quarantined one, the members that
-    have just reported that they have no replica."""
+    """An operator drops a database (R8). If the database is quarantined, ``without_data`` lists the
+    members that have just reported that they have no replica, so that the drop need not wait for
+    them."""
 
     now: int
     request: int
@@ -299,8 +324,9 @@ class DropDatabase:
 
 @frozen
 class DataFound:
-    """The runtime reports the (internal name, incarnation) pairs in the data directory. It does so
-    at the start, and then hourly (R51)."""
+    """The runtime has scanned the data directory, which it does at the start and then hourly (R51).
+    ``places`` has the internal name and the incarnation of each replica directory that it has
+    found."""
 
     now: int
     places: tuple[tuple[str, str], ...]
@@ -308,7 +334,8 @@ class DataFound:
 
 @frozen
 class CreateKey:
-    """An operator creates an API key (R36). The engine gets only the SHA-256 of its text."""
+    """An operator creates an API key (R36). The engine never sees the key's secret text, but only
+    the SHA-256 of that text."""
 
     now: int
     request: int
@@ -320,7 +347,8 @@ class CreateKey:
     """When the key expires, in Unix seconds. 0 means never."""
     name: str = ""
     databases: str = "*"
-    """See :attr:`protocol.wire.records.ApiKey.databases`."""
+    """The pattern of the database names to which the key gives access, in which ``*`` stands for
+    any characters."""
     row_limit: int = 0
 
 
@@ -335,9 +363,9 @@ class RevokeKey:
 
 @frozen
 class ProcessReady:
-    """The first strong read on this run has succeeded, or its leader has shown a follower that
-    nothing was written since the hibernation. This input comes at most once for a run, and before
-    the run's exit."""
+    """A started rqlited is ready to serve. Either its first strong read has succeeded, or it is a
+    follower whose leader has shown that nothing was written since the hibernation. This input comes
+    at most once for each run, and before that run's exit."""
 
     now: int
     incarnation: str
@@ -349,13 +377,14 @@ class ProcessReady:
     http: int = 0
     """The loopback port at which rqlited serves HTTP. The runtime chooses the port for each run."""
     file_bytes: int = 0
-    """The size of the database file and its WAL. An eviction may need it before the first probe."""
+    """The bytes of the database file and its WAL. They are reported here because a full node
+    chooses by size which database hibernates, and may do so before the first probe."""
 
 
 @frozen
 class LeaderChanged:
-    """An rqlited reports its leader's node id. The id is empty if it knows no leader, as when Raft
-    has just started."""
+    """A local rqlited has reported a change of its Raft leader. ``leader`` is the leader's Raft
+    node id, or empty if rqlited knows no leader, as when Raft has just started."""
 
     now: int
     incarnation: str
@@ -375,8 +404,8 @@ class LeaderChecked:
 
 @frozen
 class CampaignEnded:
-    """A :class:`protocol.effects.Campaign` is over. Unless rqlited has reported a leader, it has
-    failed."""
+    """The election that a :class:`protocol.effects.Campaign` has begun is over. The local rqlited
+    has lost it, unless it has reported a leader with :class:`LeaderChanged`."""
 
     now: int
     incarnation: str
@@ -393,8 +422,9 @@ class Deposed:
 
 
 FollowerState = Literal["current", "behind", "later term", "unreachable"]
-"""A ``current`` follower has every entry that the leader had when the check began. One that is too
-busy to say, as while it receives a snapshot, counts as ``behind``."""
+"""What a leader's check has found out about one follower. A ``current`` follower has every entry
+that the leader had when the check began. A follower that is too busy to report its log, as while it
+receives a snapshot, counts as ``behind``."""
 
 
 @frozen
@@ -421,8 +451,9 @@ class UsageChanged:
 
 @frozen
 class StartProgressed:
-    """A run that is not ready has restored more of its snapshot, or applied more of its log. This
-    comes at most twice a second, and never for a start that takes less time."""
+    """An rqlited that is still starting has restored more of its snapshot, or applied more of its
+    log. This input comes at most twice a second, and never for a start that takes less than half a
+    second."""
 
     now: int
     incarnation: str
@@ -442,8 +473,8 @@ class RestoreChecked:
 
 @frozen
 class ProcessExited:
-    """A run has ended. This input comes exactly once for each :class:`protocol.effects.Start`, even
-    for a start that failed."""
+    """An rqlited has exited, or could not be started. This input comes exactly once for each
+    :class:`protocol.effects.Start`."""
 
     now: int
     incarnation: str
@@ -452,7 +483,8 @@ class ProcessExited:
     cause: Cause
     detail: str = ""
     wal_empty: bool = False
-    """``db.sqlite-wal`` is absent or empty (P34)."""
+    """Whether the replica's ``db.sqlite-wal`` is absent or empty after the exit, as a seal requires
+    (P34)."""
 
 
 @frozen
@@ -476,8 +508,8 @@ class Probed:
 
 @frozen
 class Snapshotted:
-    """The outcome of :class:`protocol.effects.Snapshot`. ``ok``: the database file now contains the
-    WAL up to ``applied`` (P34)."""
+    """The outcome of :class:`protocol.effects.Snapshot`. ``ok`` means that the database file itself
+    now has all writes up to the Raft index ``applied`` (P34)."""
 
     now: int
     incarnation: str
@@ -495,17 +527,18 @@ class ContentsRead:
     incarnation: str
     run: int
     applied: int = 0
-    """The applied index, which was the same before and after the reading."""
+    """The Raft index that rqlited had applied, both before and after the digest was computed."""
     digest: bytes = b""
-    """The digest is empty if the data could not be read, or was written to meanwhile."""
+    """The digest of the replica's data. It is empty if the data could not be read, or was written
+    to during the computation."""
     detail: str = ""
 
 
 @frozen
 class VotersRemoved:
     """The outcome of :class:`protocol.effects.RemoveVoters`. ``ok`` means that none of the removed
-    node ids is a voter, and that a strong read has passed since. After that read the leader had
-    applied ``applied``."""
+    node ids is a voter any more, and that a strong read has succeeded since. ``applied`` is the
+    leader's applied Raft index after that read."""
 
     now: int
     incarnation: str
@@ -528,8 +561,8 @@ class Fetched:
 
 @frozen
 class Archived:
-    """The outcome of :class:`protocol.effects.Archive`: this node's history reaches
-    ``position``."""
+    """The outcome of :class:`protocol.effects.Archive`. Unless there is an ``error``, this node's
+    history of the database now has its writes up to ``position``."""
 
     now: int
     incarnation: str
@@ -537,7 +570,8 @@ class Archived:
     error: str = ""
     request: int = 0
     last_write: int = 0
-    """With a ``request``: no later entry of the log is a write, committed or not."""
+    """A Raft index after which the replica's log has no write, whether committed or not. It is set
+    only if the effect had a ``request``."""
 
 
 @frozen
@@ -553,8 +587,9 @@ class LogEndRead:
 
 @frozen
 class Uploaded:
-    """The outcome of :class:`protocol.effects.Upload`, with its ``through``. ``verified``: it was
-    read back. ``error`` is empty if it has succeeded."""
+    """The outcome of :class:`protocol.effects.Upload`, whose ``through`` it repeats. ``verified``
+    means that the data up to that position was read back from the bucket. ``error`` is empty if the
+    upload has succeeded."""
 
     now: int
     incarnation: str
@@ -568,8 +603,9 @@ class Uploaded:
 
 @frozen
 class UnusedBeforeBoot:
-    """Pairs of an incarnation and the microseconds since the last use that an earlier process of
-    this node saw. The runtime measures them, because the engine's time ends with its process."""
+    """Reports how long databases have been unused, including the time before this node's restart.
+    ``durations`` has pairs of an incarnation and the µs since its last use. The runtime measures
+    them, because the engine's clock does not outlast its process."""
 
     now: int
     durations: tuple[tuple[str, int], ...]

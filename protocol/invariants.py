@@ -1,7 +1,7 @@
 """The invariants of one node's state, which hold after every step.
 
-They are cheap enough for the simulator and the explorer to check throughout. Those that span nodes
-(processes, acknowledged writes) are in ``sim.checks.invariants``.
+They are cheap enough for the simulator and the model checker to check all the time. The invariants
+that span several nodes, such as those about acknowledged writes, are in ``sim.checks.invariants``.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ from protocol.state.replica import Replica
 
 
 def violations(state: NodeState) -> Iterator[str]:
-    """Yield one sentence for each violation, with the number of the invariant."""
+    """Yield a sentence for each invariant that this node's state violates. The sentence names the
+    number of the rule, if it has one."""
     for replica in state.replicas.values():
         for invariant in _of_replica(state, replica):
             yield f"{replica.internal} ({replica.state}): {invariant}"
     for incarnation, seeking in state.seeking.items():
         if incarnation not in state.records or not seeking.waiters:
             yield (
-                f"{len(seeking.waiters)} clients wait for {incarnation} elsewhere, and "
-                "nothing will come of it (R38)"
+                f"{len(seeking.waiters)} clients wait for {incarnation} on other nodes, but a wait "
+                "needs a client and a database that exists (R38)"
             )
     if back := state.retired & {*state.nodes, *state.peers, *state.exchanges}:
         yield f"{', '.join(sorted(back))} was retired, and is known again (P64)"
@@ -50,8 +51,8 @@ def violations(state: NodeState) -> Iterator[str]:
 
 
 def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
-    """Yield the violations of one database. The simulator checks a database after each step that
-    concerns it."""
+    """Like :func:`violations`, but check only this node's replica of one database. The simulator
+    does that after each step that concerns the database."""
     replica = state.replicas.get(incarnation)
     if replica is not None:
         for invariant in _of_replica(state, replica):
@@ -59,8 +60,9 @@ def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
 
 
 def _reads_retained_copy(replica: Replica) -> bool:
-    """Return whether the replica's readers were admitted after the start began, so that they do not
-    read the file that rqlited has open. Such readers are closed once rqlited is ready."""
+    """Return whether the workers that read the replica's sealed file got their permission after
+    rqlited's start had begun. Such workers read the old file under another name, and not the one
+    that rqlited has open. Their permission is revoked once rqlited is ready."""
     if replica.gate.readers.closing:
         return replica.process.state != "starting"
     return replica.process.state in ("starting", "stopping")
@@ -89,7 +91,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     # If an active member stops its process to start it again, clients wait for that start.
     serves = replica.serving and replica.process.state != "stopping"
     if replica.waiters and (serves or replica.state == "dropped"):
-        yield f"{len(replica.waiters)} clients wait for nothing (R38)"
+        yield f"{len(replica.waiters)} clients wait, although it serves or is dropped (R38)"
     if (
         replica.state == "hibernating"
         and replica.process.state == "none"

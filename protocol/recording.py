@@ -1,8 +1,9 @@
-"""The format of the flight recorder, whose recordings replay an engine.
+"""The file format of the flight recorder, from whose recordings an engine's steps are replayed.
 
-A recording holds an engine's inputs and effects as bytes. Each segment begins with the engine's
-whole state, so that it can be replayed alone. A recording may come from another machine. So reading
-trusts nothing, and makes only classes of this protocol.
+A recording holds an engine's inputs and effects as bytes. It consists of files, the *segments*.
+Each segment begins with the engine's whole state, so that it can be replayed alone. A recording may
+come from another machine. So the reader validates everything, and creates only instances of the
+engine's own classes.
 
 A segment is :data:`MAGIC`, then frames. A frame has 4 bytes of length, their complement, 8 bytes
 that chain it to all frames before it, and the payload in CBOR (``protocol.wire.structure``). The
@@ -29,23 +30,28 @@ from protocol.state.node import NodeState
 from protocol.wire.structure import Encode, decoder, encoder, loads, spelled
 
 MAGIC: Final = b"torpor flight recording 1\n"
-"""The first line of each segment. The number is the version of the format of frames and header."""
+"""The first line of each segment. Its number is the version of the format of the frames and the
+header."""
 _HEAD: Final = 16
+"""The bytes of a frame before its payload: the length, its complement, and the checksum."""
 _CHECK: Final = 8
 _COMPRESS_ABOVE: Final = 16 << 10
-"""This is well below the size of a full message, of which a join has thousands."""
+"""A payload of more bytes than this is compressed. That includes the steps with full messages, of
+which a node that joins a large cluster receives thousands."""
 _ZLIB: Final = b"\x78"
-"""The first byte of a zlib stream. No CBOR array begins with it."""
+"""The first byte of a zlib stream. No CBOR array begins with this byte, so it shows that a payload
+is compressed."""
 _EXPANDED: Final = 1 << 30
 """The most bytes that a compressed payload may expand to."""
 
 
 class RecordingError(ValueError):
-    """The bytes cannot be replayed. The error's text says why."""
+    """A recording is damaged, or cannot be replayed by this program. The message says why."""
 
 
 class EmptySegment(RecordingError):
-    """A crash came before the first step of the segment was written."""
+    """The segment has nothing to replay, because the node crashed before it had written the first
+    step."""
 
 
 @frozen
@@ -57,10 +63,12 @@ class Header:
     version: str
     """The name of that program's version, as it is shown to people."""
     wall: int
-    """When the segment began, in Unix µs. ``clock`` is the same moment on the inputs' clock."""
+    """When the segment began, in Unix µs. ``clock`` is the same moment on the node's monotonic
+    clock, which the inputs use."""
     clock: int
     follows: int
-    """The number of the segment before this one, or 0 when a new process began."""
+    """The number of the segment that this one continues, or 0 if this is the first segment after a
+    start of the node."""
 
 
 @frozen
@@ -89,12 +97,14 @@ _encode_effects: Final = cast("Encode", encoder(Effects))
 SHAPE: Final = hashlib.blake2b(
     "\n".join(spelled(kind) for kind in (Checkpoint, Step, Effects)).encode(), digest_size=8
 ).digest()
-"""A digest of every class and field that a recording may contain. A recording with another shape
-cannot be read."""
+"""A digest of the names and types of all classes and fields that a recording may contain. This
+program can read only recordings that were made with the same digest."""
 
 
 def _decoded(kind: type, data: bytes, what: str) -> Any:
-    """Decode a value. The decoder is built lazily, so a node that only records starts faster."""
+    """Decode ``data`` as a value of the class ``kind``, or raise :class:`RecordingError` with
+    ``what`` in its message. The decoder is built on first use, so that a node which only records
+    starts faster."""
     try:
         return decoder(kind)(loads(data))
     except (ValueError, AssertionError, TypeError) as error:
@@ -105,21 +115,22 @@ def _decoded(kind: type, data: bytes, what: str) -> Any:
 
 
 def checkpoint(node: Node) -> bytes:
-    """Encode the engine's complete state. Equal histories give equal bytes."""
+    """Encode the engine's complete state. Two engines that have had the same inputs give the same
+    bytes."""
     return cbor2.dumps(_encode_checkpoint(Checkpoint(node.now, node.state)))
 
 
 def restored(data: bytes) -> Node:
-    """Return the engine of a :func:`checkpoint`, ready to continue. Raises
-    :class:`RecordingError`."""
-    found: Checkpoint = _decoded(Checkpoint, data, "the checkpoint")
-    return Node.resumed(found.state, found.now)
+    """Return an engine with the state that :func:`checkpoint` has encoded, ready for its next step.
+    Raises :class:`RecordingError`."""
+    saved: Checkpoint = _decoded(Checkpoint, data, "the checkpoint")
+    return Node.resumed(saved.state, saved.now)
 
 
-def effects_as_bytes(wanted: Effects) -> bytes:
+def effects_as_bytes(effects: Effects) -> bytes:
     """Encode a step's effects. Equal effects give equal bytes, and a step without effects gives
     empty bytes."""
-    return b"" if wanted == NOTHING else cbor2.dumps(_encode_effects(wanted))
+    return b"" if effects == NOTHING else cbor2.dumps(_encode_effects(effects))
 
 
 def effects_of(data: bytes) -> Effects:
@@ -143,17 +154,18 @@ def packed(payload: bytes) -> bytes:
     return zlib.compress(payload, 1)
 
 
-def step_as_bytes(given: Input, outcome: Effects | Exception) -> bytes:
+def step_as_bytes(step_input: Input, outcome: Effects | Exception) -> bytes:
     """Return the payload of one step: its input, and its effects or what it raised."""
     if isinstance(outcome, Exception):
-        step = Step(given, None, error_as_text(outcome))
+        step = Step(step_input, None, error_as_text(outcome))
     else:
-        step = Step(given, effects_as_bytes(outcome))
+        step = Step(step_input, effects_as_bytes(outcome))
     return cbor2.dumps(_encode_step(step))
 
 
 class Writer:
-    """Makes the bytes of one segment, in order. It does not write to a file."""
+    """Encodes the frames of one segment, which must be passed to it in order. It only returns
+    bytes, and the caller writes them to a file."""
 
     def __init__(self) -> None:
         self._chain = b""
@@ -163,7 +175,8 @@ class Writer:
         return MAGIC + self.frame(cbor2.dumps(_encode_header(header))) + self.frame(state)
 
     def frame(self, payload: bytes) -> bytes:
-        """Return a frame with this payload, chained to all frames before it."""
+        """Return the bytes of the next frame, with this payload. Its checksum also covers all
+        frames before it."""
         payload = packed(payload)
         length = len(payload)
         self._chain = _check(self._chain, payload)
@@ -184,7 +197,9 @@ def _check(chain: bytes, payload: bytes) -> bytes:
 
 @frozen
 class Segment:
-    """A validated segment. ``torn`` is the number of bytes of a last frame that a crash cut off."""
+    """One file of a recording, whose checksums have been validated. ``state`` is its encoded
+    checkpoint. ``torn`` is the number of bytes at its end that belong to an incomplete frame, which
+    a crash has left."""
 
     header: Header
     state: bytes
@@ -223,7 +238,7 @@ def read(data: bytes) -> Segment:
 def _frames(data: bytes) -> tuple[list[bytes], int]:
     """Return the payloads of the complete frames, and the number of bytes of a cut-off frame after
     them."""
-    found: list[bytes] = []
+    payloads: list[bytes] = []
     # After a power failure the file may have its full length, but zeros in place of its last bytes.
     written = len(data.rstrip(b"\0"))
     chain = b""
@@ -243,9 +258,9 @@ def _frames(data: bytes) -> tuple[list[bytes], int]:
             if end > written:
                 break
             raise _damaged(at)
-        found.append(_expanded(payload, at) if payload.startswith(_ZLIB) else payload)
+        payloads.append(_expanded(payload, at) if payload.startswith(_ZLIB) else payload)
         at = end
-    return found, len(data) - at
+    return payloads, len(data) - at
 
 
 def _expanded(payload: bytes, at: int) -> bytes:
@@ -260,4 +275,4 @@ def _expanded(payload: bytes, at: int) -> bytes:
 
 
 def _damaged(at: int) -> RecordingError:
-    return RecordingError(f"it is damaged at byte {at}: what stands there was never written so")
+    return RecordingError(f"it is damaged at byte {at}: the data there is not what was recorded")

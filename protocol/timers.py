@@ -1,11 +1,12 @@
-"""A table of named timers, after quinn-proto. The engine reads no clock: each input carries the
-time, and the driver polls the next deadline.
+"""A table of named timers, modelled on that of the Rust library quinn-proto. The engine reads no
+clock: each input carries the time, and the driver polls the next deadline.
 
-A timer is (kind, key). ``kind`` names the handler in ``protocol.node``, and ``key`` its subject (an
-incarnation, an internal name). Simultaneous timers expire in the order they were set.
+A timer is named by a pair (kind, key). ``kind`` selects its handler in ``protocol.node``, and
+``key`` says what it is about, such as an incarnation or an internal name. Timers that expire at the
+same time do so in the order in which they were set.
 
-A *timeout* is a timer whose expiry takes something for failed, and causes work. It lasts longer on
-a node that lags (:mod:`protocol.local.overload`).
+A *timeout* is a timer at whose expiry the engine assumes that something has failed, which causes
+work. It lasts longer on a node that lags (:mod:`protocol.local.overload`).
 """
 
 from __future__ import annotations
@@ -25,18 +26,21 @@ class Timers:
     _timeouts: dict[Name, tuple[int, int]] = Factory(dict[Name, tuple[int, int]])
     """For each timer that is a timeout, when it began and its usual length."""
     _heap: list[tuple[int, int, Name]] = field(init=False, eq=False, repr=False)
-    """The same timers, soonest first. Entries of moved or cleared timers are removed lazily."""
+    """A heap of the timers in ``_due``, the soonest first. The entry of a timer that was moved or
+    cleared stays until it reaches the top."""
 
     def __attrs_post_init__(self) -> None:
         self._heap = sorted((at, order, name) for name, (at, order) in self._due.items())
 
     def set(self, kind: str, key: str, at: int) -> None:
-        """Let (kind, key) expire at ``at`` (µs). An earlier setting is replaced."""
+        """Set the timer (kind, key) to expire at the time ``at`` (µs), whether or not it was set
+        before."""
         self._timeouts.pop((kind, key), None)
         self._schedule(kind, key, at)
 
     def set_timeout(self, kind: str, key: str, now: int, length: int) -> None:
-        """Like :meth:`set`, for a timeout that usually lasts ``length`` µs."""
+        """Set the timer (kind, key) to expire ``length`` µs after ``now``, or later if the node
+        lags (see :meth:`expired`)."""
         self._timeouts[kind, key] = now, length
         self._schedule(kind, key, now + length)
 
@@ -53,7 +57,8 @@ class Timers:
         return (kind, key) in self._due
 
     def bring_forward(self, kind: str, key: str, at: int) -> None:
-        """Let (kind, key) expire at ``at`` (µs), if it is set to expire later."""
+        """Move the timer (kind, key) to the time ``at`` (µs), but only if it is set to expire later
+        than that."""
         if self.is_set(kind, key) and at < self._due[kind, key][0]:
             self.set(kind, key, at)
 
@@ -73,9 +78,9 @@ class Timers:
         return None
 
     def expired(self, now: int, stretch: int = 1) -> Name | None:
-        """Remove and return the next timer that is due at ``now``, or return None. A timeout is
-        due only after ``stretch`` times its length. That factor applies now and not when it was
-        set, because a lag may begin or end during the wait."""
+        """Remove and return the next timer that is due at ``now``, or return None. A timeout is due
+        only after ``stretch`` times its length. The factor is applied here, and not when the
+        timeout is set, because a lag may begin or end during the wait."""
         heap = self._heap
         due = self._due
         while heap and heap[0][0] <= now:

@@ -22,11 +22,15 @@ from protocol.wire.rows import NamePromise
 from protocol.wire.versions import NEWEST
 
 PROMISES = ("promise/", "name/", "withdrawn/", "accepted/")
-"""The key prefixes of the rows on which other nodes rely. A step that writes such a row raises the
-store's count of promises, by which peers notice a rollback (P62)."""
+"""The key prefixes of the rows that hold promises to other nodes. A step that writes such a row
+raises the store's count of promises. Peers remember that count, and so notice if the store is
+rolled back (P62)."""
 
 
 class Turn:
+    """The node's state and the time of one step, and the effects that its handlers have produced so
+    far. ``me`` is this node's peer id."""
+
     __slots__ = (
         "actions",
         "broadcasts",
@@ -57,6 +61,7 @@ class Turn:
         self.seen: tuple[str, ...] = ()
 
     def effects(self) -> Effects:
+        """End the step: write the rows that were left for its end, and return all its effects."""
         for store in self.seen:
             self.write(f"seen/{store}", self.state.context.row(store))
         if self.promised:
@@ -104,12 +109,13 @@ class Turn:
         return data
 
     def write_identity(self) -> None:
-        """Write the store's identity in the same transaction as the promises that it counts
-        (P62)."""
+        """Write the store's ``identity`` row. It has the count of promises, and so must be
+        committed in the same transaction as the promises that it counts (P62)."""
         self.write("identity", self.state.identity)
 
     def write_name(self, promise: NamePromise) -> None:
-        """Keep the promise of a name, durably (P10)."""
+        """Store durably to which attempt at a creation this node has promised a database name
+        (P10)."""
         self.state.put_name(promise)
         self.write(f"name/{promise.internal}", promise)
 
@@ -117,14 +123,16 @@ class Turn:
         self.writes.append(Write(key, None))
 
     def see(self, dot: Dot) -> None:
-        """Add a dot to the causal context, durably."""
+        """Note durably that this node has seen the creation ``dot``, by adding it to the causal
+        context."""
         is_new = self.state.context.add(dot)
-        # If the row is deferred, even a known dot may be only in memory.
+        # While the writes of this row are postponed, even a known dot may be only in memory.
         if is_new or self.defers_seen(dot.store):
             self.write_seen(dot.store)
 
     def defers_seen(self, store: str) -> bool:
-        """Return whether the dots of new records are left out of this store's row for now.
+        """Return whether this node postpones writing the causal context's row for ``store`` when a
+        new record arrives.
 
         A joining node gets its records in the order of their hashes, so the row has a gap for up to
         every fourth database, and writing it in each step would take quadratic time. It is written
@@ -132,7 +140,8 @@ class Turn:
         return self.state.syncing and self.state.context.is_fragmented(store)
 
     def write_seen(self, store: str) -> None:
-        """Write a store's row of the causal context. That happens once, at the end of the step."""
+        """Have the causal context's row for ``store`` written at the end of this step. It is
+        written only once, however often this is called."""
         if store not in self.seen:
             self.seen += (store,)
 
@@ -142,6 +151,7 @@ class Turn:
         self.actions.append(action)
 
     def answer(self, request: int, problem: Problem | None = None, detail: str = "") -> None:
+        """Respond to a request, and forget it. Without a ``problem``, the request has succeeded."""
         self.state.forwarded.discard(request)
         self.state.lookups.discard(request)
         self.state.room_waits.pop(request, None)
@@ -160,7 +170,8 @@ class Turn:
             self.broadcasts.append(message)
 
     def learn(self, record: Record) -> None:
-        """Merge a record that came inside another message, as a :class:`RecordUpdate`."""
+        """Merge a database's record that came inside another message. It is handled later in this
+        step, as if it had arrived in a :class:`RecordUpdate`."""
         self.inbox.append(RecordUpdate(record))
 
     def decide(
@@ -172,8 +183,8 @@ class Turn:
         /,
         **fields: str | int | float,
     ) -> None:
-        """Log a decision with its reason. The replica also keeps the decision, so that operators
-        can inspect it later."""
+        """Log a decision, with its reason and the number of its rule. If a ``replica`` is given, it
+        also keeps the decision, so that operators can inspect it later."""
         name = replica.internal if replica is not None else str(fields.pop("database", ""))
         decision = Decision(event, name, because, invariant, tuple(fields.items()))
         self.decisions.append(decision)
@@ -184,7 +195,8 @@ class Turn:
     # These methods drive the state machines.
 
     def fire(self, chart: Chart, state: str, event: str, subject: object = None) -> str | None:
-        """Send an event to a chart. Returns the new state, or None if no transition was taken."""
+        """Send an event to a state machine that is in ``state``. Its guards and actions run on
+        ``subject``. Returns the new state, or None if no transition was taken."""
         transition = chart.fire(state, event, subject)
         if transition is None:
             return None
@@ -192,8 +204,8 @@ class Turn:
         return transition.target
 
     def advance(self, chart: Chart, state: str, event: str) -> str:
-        """Send an event to a chart without guards, and return the new state. In such a chart, an
-        unexpected event is a bug."""
+        """Like :meth:`fire`, for a state machine without guards. An event for which ``state`` has
+        no transition is a bug there, and fails an assertion."""
         target = self.fire(chart, state, event)
         assert target is not None, f"{chart.declaration.__name__}: no {event!r} in {state!r}"
         return target
@@ -201,6 +213,7 @@ class Turn:
     # These methods set and cancel timers.
 
     def after(self, kind: str, key: str, delay: int) -> None:
+        """Set the timer (kind, key) to expire in ``delay`` µs."""
         self.state.timers.set(kind, key, self.now + delay)
 
     def timeout(self, kind: str, key: str, length: int) -> None:

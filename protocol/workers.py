@@ -24,7 +24,8 @@ class WorkerJoined:
 
 @frozen
 class WorkerLeft:
-    """A gateway worker has exited. Its queries in flight and its acknowledgements are void."""
+    """A gateway worker has exited. The engine no longer waits for its queries in flight, or for its
+    acknowledgements."""
 
     now: int
     worker: int
@@ -39,29 +40,32 @@ class DatabaseRequest:
     app: str
     name: str
     forwarded: bool = False
-    """The query came from another node's gateway, and must not be forwarded again."""
+    """Whether the query came from another node's gateway. If so, it must not be forwarded again."""
     elsewhere: bool = False
-    """The local rqlited has stalled, so route the query to other live members, if any."""
+    """If true, the local rqlited has stalled, so the query should be routed to other live members,
+    if there are any."""
     creates: bool = True
     """If false, a request for an unknown name fails with ``no-such-database`` (R23)."""
     disk_short: bool = False
-    """The query writes, and this node's disk is below its reserve. So route it to the other
-    members, if the healthy ones are a majority (P78)."""
+    """If true, the query writes, and this node's disk is below its reserve. The query is then
+    routed to the other members, provided that the healthy ones are a majority (P78)."""
     passive: bool = False
-    """The query is no use of the database. It neither prevents a sleep nor ends one."""
+    """If true, the query does not count as a use of the database: it does not keep the database
+    awake, and does not wake it."""
 
 
 @frozen
 class DescribeDatabase:
-    """A gateway needs a database's incarnation and token generation. Nothing is woken or
-    created."""
+    """A gateway requests a database's incarnation and token generation, which it needs to check
+    tokens. The database is neither woken nor created for that."""
 
     now: int
     request: int
     app: str
     name: str
     incarnation: str = ""
-    """The incarnation that a token or a client names. If it was dropped, the response says so."""
+    """The incarnation that the client or its token expects, or empty. If that incarnation was
+    dropped, the response says so."""
 
 
 @frozen
@@ -75,8 +79,9 @@ class RevokeTokens:
 
 @frozen
 class GateAck:
-    """A worker has applied the gate of ``generation``, and has ``in_flight`` unfinished queries. It
-    sends this at once, and again when its last query behind a closed gate has ended (P30)."""
+    """A worker acknowledges that it has opened or closed a database's gate, as the ``Gate`` with
+    this ``generation`` has ordered. ``in_flight`` is the number of its unfinished queries. It sends
+    this at once, and again when its last query behind a closed gate has ended (P30)."""
 
     now: int
     worker: int
@@ -87,7 +92,8 @@ class GateAck:
 
 @frozen
 class Used:
-    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run."""
+    """A worker reports its use of a database: ``count`` queries have passed the gate since its last
+    report, and ``in_flight`` are still running."""
 
     now: int
     worker: int
@@ -98,9 +104,9 @@ class Used:
 
 @frozen
 class LeaseWanted:
-    """A worker has a default read of a database that this node leads, and its lease is over, or
-    will be soon (P80). ``again`` means that the read has already waited for one. The response is a
-    :class:`LeaseGranted`, or nothing."""
+    """A worker needs a read lease for a database that this node leads, because it has a default
+    read, and its lease has expired or soon will (P80). ``again`` means that the read has already
+    waited for a lease. The response is a :class:`LeaseGranted`, or nothing."""
 
     now: int
     incarnation: str
@@ -109,7 +115,8 @@ class LeaseWanted:
 
 @frozen
 class LeaderSuspected:
-    """A query of this database has been waiting for a while, or has found no leader."""
+    """A worker suspects that the database's leader has failed, because a query has been waiting for
+    a while, or has found no leader."""
 
     now: int
     incarnation: str
@@ -117,8 +124,8 @@ class LeaderSuspected:
 
 @frozen
 class ReadSealed:
-    """A worker requests to read the sealed copy. It always gets a
-    :class:`protocol.effects.SealedCopy`, and nothing wakes."""
+    """A worker requests permission to read a hibernating database from its sealed file. The
+    response is always a :class:`protocol.effects.SealedCopy`, and the database is not woken."""
 
     now: int
     worker: int
@@ -128,7 +135,8 @@ class ReadSealed:
 
 @frozen
 class SealedReadServed:
-    """A worker has served so many reads from a sealed copy that a wake would pay (R39)."""
+    """A worker has served so many reads from the sealed file of a hibernating database that it
+    would be cheaper to wake the database (R39)."""
 
     now: int
     incarnation: str
@@ -136,8 +144,9 @@ class SealedReadServed:
 
 @frozen
 class SealedAck:
-    """A worker has closed the sealed copy for ``generation``, and has ``in_flight`` readers left.
-    It sends this at once, and again when its last reader has ended (P34)."""
+    """A worker acknowledges that its permission to read a sealed file is revoked, as the
+    ``SealedCopy`` with this ``generation`` has ordered. ``in_flight`` of its reads still run. It
+    sends this at once, and again when its last read has ended (P34)."""
 
     now: int
     worker: int
@@ -151,9 +160,10 @@ class SealedAck:
 
 @frozen(cache_hash=True)
 class Hop:
-    """A member's gateway: the ``host:port`` for forwarded queries, and the SHA-256 of its
-    certificate. Both come from its signed heartbeats. The hash is cached, because a worker looks up
-    a hop for each query that it forwards."""
+    """The gateway of another member, to which queries can be forwarded. ``gateway`` is its
+    ``host:port``, and ``fingerprint`` the SHA-256 of its certificate. Both come from that node's
+    signed heartbeats. The object's hash is cached, because a worker looks up a hop for each query
+    that it forwards."""
 
     peer: str
     gateway: str
@@ -174,8 +184,9 @@ class Route:
 
 @frozen
 class ExtendWake:
-    """Notify all workers that a start is making progress, so that queries keep waiting. With
-    a ``shortage``, which is a type of error, it waits for admission instead."""
+    """Notify all workers that a database's start is making progress, so that its queries keep
+    waiting. If ``shortage`` is set, the start has not been admitted yet: ``shortage`` is then the
+    type of the error that holds it up, such as ``busy``, and ``detail`` is its text."""
 
     app: str
     name: str
@@ -185,8 +196,9 @@ class ExtendWake:
 
 @frozen
 class LeaseGranted:
-    """Notify all workers that these databases get no leader on another node before ``until`` (µs,
-    the machine's monotonic clock). Any later :class:`protocol.effects.Gate` ends the lease."""
+    """Notify all workers that no other node can become the leader of these databases before
+    ``until`` (µs, on the machine's monotonic clock), so that they may serve default reads. Any
+    later :class:`protocol.effects.Gate` of a database ends its lease."""
 
     until: int
     incarnations: tuple[str, ...]
@@ -215,13 +227,15 @@ class Keys:
     worker: int | None
     keys: tuple[ApiKey, ...]
     complete: bool
-    """Whether a worker may reject an unknown key. False while the node is syncing (P61)."""
+    """Whether the worker now has all API keys, and so may reject an unknown one. It is false while
+    the node is syncing (P61), and while further pages follow."""
 
 
 @frozen
 class Described:
-    """The response to :class:`protocol.inputs.DescribeDatabase`. Workers cache it, so all of them
-    get another, without a ``request``, when the tokens are revoked or the database is dropped."""
+    """The response to :class:`protocol.inputs.DescribeDatabase`. Workers cache it. So when the
+    database's tokens are revoked, or the database is dropped, all workers get a new one whose
+    ``request`` is None."""
 
     request: int | None
     incarnation: str
@@ -229,4 +243,5 @@ class Described:
     """The database's phase, or None if the database was dropped."""
     token_generation: int = 0
     restored: int = 0
-    """The generation that the database's last restore or recovery has begun, or 0."""
+    """The number of the generation that began with the database's last restore or recovery, or 0 if
+    it has had none."""

@@ -1,8 +1,8 @@
 """Runs the engine on real machines: feeds it inputs and executes its effects.
 
-The folders are the processes, because its process decides what a line of code may touch. Each
+Each kind of process has one folder, because the process decides what code may access. Each
 ``__init__.py`` says where to start reading. ``make lint`` checks that the three kinds of process
-import none of each other's code, and the layers that ``pyproject.toml`` lists.
+import none of each other's code, and that imports respect the layers that ``pyproject.toml`` lists.
 
 - ``node/`` runs on trio. It has the engine, the cluster's secret and the data directory.
 - ``gateway/`` is a gateway worker, which runs on asyncio. It authenticates a client's request,
@@ -13,7 +13,7 @@ import none of each other's code, and the layers that ``pyproject.toml`` lists.
 
 The rest runs outside a node:
 
-- ``cli/`` has those commands of ``torpor`` that need the server, and ``make run``.
+- ``cli/`` has the ``torpor`` commands that need the server's package, and the demo (``make run``).
 - ``console/`` has the files of the web console.
 - ``client/`` is a distribution of its own, with the package ``torpor`` and the command of that
   name. Any folder may import it.

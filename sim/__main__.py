@@ -11,6 +11,7 @@ import json
 import sys
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from attrs import evolve
 
@@ -24,6 +25,8 @@ from sim.search import coverage, determinism, fuzz, shrink, sweep, workers
 from sim.timeline import command as timeline
 from sim.timeline.story import Story
 from sim.world.trace import Trace, first_divergence
+
+_NAME_HELP: Final = "a scenario file, or the bare name of one in configs/scenarios/"
 
 
 def _duration(text: str) -> int:
@@ -52,13 +55,13 @@ def _scenario(arguments: argparse.Namespace) -> int:
     if arguments.seed is not None and arguments.seed != scenario.seed:
         # Drop the digest in the file, because it holds only for the seed in the file.
         scenario = evolve(scenario, seed=arguments.seed, digest="")
-    keep = arguments.trace is not None
+    keep_trace = arguments.trace is not None
     story = Story()
     on_step = story.step if arguments.html else None
-    outcome = play.play(scenario, trace=Trace(keep), until=arguments.until, on_step=on_step)
+    outcome = play.play(scenario, trace=Trace(keep_trace), until=arguments.until, on_step=on_step)
     if arguments.html:
         timeline.write(timeline.of_scenario(story, outcome), arguments.html)
-    if keep:
+    if keep_trace:
         Path(arguments.trace).write_text("\n".join(outcome.trace.lines) + "\n", encoding="utf-8")
     if arguments.json:
         print(json.dumps(_as_json(outcome), ensure_ascii=False))
@@ -133,11 +136,12 @@ def _timeline(arguments: argparse.Namespace) -> int:
 def _fuzz(arguments: argparse.Namespace) -> int:
     if arguments.nodes and arguments.profile not in fuzz.SIZED:
         print(
-            f"--nodes: only {', '.join(fuzz.SIZED)} take it, not {arguments.profile}",
+            f"--nodes: only the profiles {', '.join(fuzz.SIZED)} accept it, "
+            f"and {arguments.profile} does not",
             file=sys.stderr,
         )
         return 2
-    found = fuzz.run(
+    result = fuzz.run(
         range(arguments.first, arguments.first + arguments.seeds),
         arguments.jobs,
         Path(arguments.save),
@@ -151,16 +155,16 @@ def _fuzz(arguments: argparse.Namespace) -> int:
         arguments.coverage,
     )
     if arguments.coverage:
-        print("\n".join(coverage.lines(found.paths)))
-    if found.interrupted:
+        print("\n".join(coverage.lines(result.paths)))
+    if result.interrupted:
         return 130
-    return 1 if found.failures else 0
+    return 1 if result.failures else 0
 
 
 def _corpus(_arguments: argparse.Namespace) -> int:
-    kept = list(loader.stored().values())
+    paths = list(loader.stored().values())
     failures = 0
-    for path in kept:
+    for path in paths:
         outcome = play.play(loader.load(path))
         if outcome.failure:
             failures += 1
@@ -168,7 +172,7 @@ def _corpus(_arguments: argparse.Namespace) -> int:
                 f"{path.stem}: {outcome.failure}\n  replay: python -m sim scenario {path.stem}",
                 flush=True,
             )
-    print(f"{len(kept)} stored scenarios, {failures} failures")
+    print(f"{len(paths)} stored scenarios, {failures} failures")
     return 1 if failures else 0
 
 
@@ -209,8 +213,8 @@ def _sweep(arguments: argparse.Namespace) -> int:
 
 
 def _bench(arguments: argparse.Namespace) -> int:
-    found = bench.best(arguments.seed)
-    print(json.dumps(bench.as_json(found)) if arguments.json else "\n".join(bench.lines(found)))
+    results = bench.best(arguments.seed)
+    print(json.dumps(bench.as_json(results)) if arguments.json else "\n".join(bench.lines(results)))
     return 0
 
 
@@ -220,126 +224,162 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    single = commands.add_parser("scenario", help="run a scenario and print what happens")
-    single.add_argument("name", help="a file, or the bare name of one in configs/scenarios/")
-    single.add_argument("--seed", type=int, help="instead of the scenario's own")
-    single.add_argument("--trace", metavar="FILE", help="write every input and effect to FILE")
-    single.add_argument(
-        "--until", type=_duration, metavar="TIME", help="stop there, e.g. 12s, without final checks"
+    scenario_parser = commands.add_parser("scenario", help="run a scenario and print what happens")
+    scenario_parser.add_argument("name", help=_NAME_HELP)
+    scenario_parser.add_argument(
+        "--seed", type=int, help="use this seed instead of the one in the scenario"
     )
-    single.add_argument("--json", action="store_true", help="one JSON object instead of the story")
-    single.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
-    single.set_defaults(run=_scenario)
+    scenario_parser.add_argument(
+        "--trace", metavar="FILE", help="write every input and effect to FILE"
+    )
+    scenario_parser.add_argument(
+        "--until",
+        type=_duration,
+        metavar="TIME",
+        help="stop at this simulated time, e.g. 12s, and skip the final checks",
+    )
+    scenario_parser.add_argument(
+        "--json", action="store_true", help="print one JSON object instead of text"
+    )
+    scenario_parser.add_argument(
+        "--html", type=Path, metavar="FILE", help="write a timeline to FILE too"
+    )
+    scenario_parser.set_defaults(run=_scenario)
 
-    lanes = commands.add_parser("timeline", help="show the recordings of nodes as one page")
-    timeline.arguments(lanes)
-    lanes.set_defaults(run=_timeline)
+    timeline_parser = commands.add_parser(
+        "timeline", help="show the recordings of nodes as one page"
+    )
+    timeline.arguments(timeline_parser)
+    timeline_parser.set_defaults(run=_timeline)
 
-    needs = commands.add_parser("plan", prog="torpor plan", help="estimate the machines for a load")
-    plan.arguments(needs)
-    needs.set_defaults(run=partial(plan.run, echo=print))
+    plan_parser = commands.add_parser(
+        "plan", prog="torpor plan", help="estimate the machines for a load"
+    )
+    plan.arguments(plan_parser)
+    plan_parser.set_defaults(run=partial(plan.run, echo=print))
 
-    again = commands.add_parser(
+    replay_parser = commands.add_parser(
         "replay", help="replay a node's flight recording through the engine"
     )
-    again.add_argument(
-        "where", metavar="FILE", help="a segment, or a directory of them (a node's data/recorder)"
+    replay_parser.add_argument(
+        "where",
+        metavar="FILE",
+        help="a .rec file, or a directory of them, such as recorder/ in a node's data directory",
     )
-    again.add_argument(
+    replay_parser.add_argument(
         "--story",
         action="store_true",
         help="print every decision, with its time since the recording began",
     )
-    again.add_argument(
+    replay_parser.add_argument(
         "--until",
         type=_positive,
         default=0,
         metavar="N",
         help="stop after N steps, and print the last one in full",
     )
-    again.set_defaults(run=_replay)
+    replay_parser.set_defaults(run=_replay)
 
-    many = commands.add_parser("fuzz", help="run generated scenarios, one for each seed")
-    many.add_argument("--seeds", type=_positive, default=1000, help="how many (1000)")
-    many.add_argument("--first", type=int, default=1, metavar="SEED", help="the first of them (1)")
-    many.add_argument("--jobs", type=_positive, default=1, help="processes (1)")
-    many.add_argument(
+    fuzz_parser = commands.add_parser("fuzz", help="run generated scenarios, one for each seed")
+    fuzz_parser.add_argument(
+        "--seeds", type=_positive, default=1000, help="how many seeds to run (default: 1000)"
+    )
+    fuzz_parser.add_argument(
+        "--first", type=int, default=1, metavar="SEED", help="the first seed (default: 1)"
+    )
+    fuzz_parser.add_argument(
+        "--jobs", type=_positive, default=1, help="how many processes run seeds (default: 1)"
+    )
+    fuzz_parser.add_argument(
         "--profile",
         choices=fuzz.PROFILES,
         default="mixed",
-        help="which scenario generator (mixed)",
+        help="the generator of the scenarios (default: mixed)",
     )
-    many.add_argument(
+    fuzz_parser.add_argument(
         "--nodes",
         type=_nodes,
         default=0,
         metavar="N",
         help=f"the number of nodes, from 2 to {MAX_NODES} (default: chosen by each seed)",
     )
-    many.add_argument(
+    fuzz_parser.add_argument(
         "--kind",
         choices=tuple(cluster.KINDS),
         action="append",
         default=[],
         help="inject only this kind of fault into clusters; may be repeated",
     )
-    many.add_argument(
+    fuzz_parser.add_argument(
         "--coverage",
         action="store_true",
         help="count the rare paths taken, and list those never taken",
     )
-    many.add_argument(
-        "--save", metavar="DIR", default="failures", help="where failing scenarios go (failures/)"
+    fuzz_parser.add_argument(
+        "--save",
+        metavar="DIR",
+        default="failures",
+        help="the directory for failing scenarios (default: failures)",
     )
-    many.set_defaults(run=_fuzz)
+    fuzz_parser.set_defaults(run=_fuzz)
 
-    kept = commands.add_parser("corpus", help="run all of configs/scenarios and configs/corpus")
-    kept.set_defaults(run=_corpus)
+    corpus_parser = commands.add_parser(
+        "corpus", help="run all of configs/scenarios and configs/corpus"
+    )
+    corpus_parser.set_defaults(run=_corpus)
 
-    small = commands.add_parser(
+    shrink_parser = commands.add_parser(
         "shrink", help="minimize a failing scenario, keeping the same failure"
     )
-    small.add_argument("name", help="as for scenario")
-    small.add_argument(
-        "--plays", type=_positive, default=shrink.PLAYS, help=f"runs it may take ({shrink.PLAYS})"
+    shrink_parser.add_argument("name", help=_NAME_HELP)
+    shrink_parser.add_argument(
+        "--plays",
+        type=_positive,
+        default=shrink.PLAYS,
+        help=f"the most runs to try (default: {shrink.PLAYS})",
     )
-    small.add_argument(
-        "--save", metavar="FILE", help="where it goes (NAME.small.yaml beside the file)"
+    shrink_parser.add_argument(
+        "--save",
+        metavar="FILE",
+        help="the file for the result (default: NAME.small.yaml beside the original)",
     )
-    small.set_defaults(run=_shrink)
+    shrink_parser.set_defaults(run=_shrink)
 
-    every = commands.add_parser(
+    sweep_parser = commands.add_parser(
         "sweep", help="kill rqlited, worker and node at each effect of a scenario"
     )
-    every.add_argument("name", help="as for scenario")
-    every.add_argument(
-        "--save", metavar="DIR", default=".", help="where a failing scenario's YAML goes (.)"
+    sweep_parser.add_argument("name", help=_NAME_HELP)
+    sweep_parser.add_argument(
+        "--save",
+        metavar="DIR",
+        default=".",
+        help="the directory for failing scenarios (default: the current one)",
     )
-    every.set_defaults(run=_sweep)
+    sweep_parser.set_defaults(run=_sweep)
 
-    speed = commands.add_parser("bench", help="measure events per second on one core")
-    speed.add_argument("--json", action="store_true")
-    speed.add_argument("--seed", type=int, default=1)
-    speed.set_defaults(run=_bench)
+    bench_parser = commands.add_parser("bench", help="measure events per second on one core")
+    bench_parser.add_argument("--json", action="store_true")
+    bench_parser.add_argument("--seed", type=int, default=1)
+    bench_parser.set_defaults(run=_bench)
 
-    same = commands.add_parser(
+    same_parser = commands.add_parser(
         "same", help="run a scenario in two processes, and show the first event that differs"
     )
-    same.add_argument("name", help="as for scenario")
-    same.set_defaults(run=_same)
+    same_parser.add_argument("name", help=_NAME_HELP)
+    same_parser.set_defaults(run=_same)
 
-    diff = commands.add_parser("diff", help="show where two traces diverge")
-    diff.add_argument("left")
-    diff.add_argument("right")
-    diff.set_defaults(run=_diff)
+    diff_parser = commands.add_parser("diff", help="show where two traces diverge")
+    diff_parser.add_argument("left")
+    diff_parser.add_argument("right")
+    diff_parser.set_defaults(run=_diff)
     return parser
 
 
 def main(arguments: list[str] | None = None) -> int:
-    chosen = _parser().parse_args(arguments)
+    parsed = _parser().parse_args(arguments)
     workers.tune_gc()
     try:
-        return int(chosen.run(chosen))
+        return int(parsed.run(parsed))
     except (
         loader.ScenarioError,
         shrink.NothingToShrink,

@@ -1,8 +1,9 @@
 """Measures the simulator's speed on one core, with codec, digest and all checks enabled.
 
 An event is one scheduled call, such as a message's arrival or a timer, including the engine step
-that it causes. Time is CPU time, from generating a seed to its verdict. The *cluster* mix is what
-the fuzzer runs most. The *alone* mix is independent nodes whose databases keep sleeping and waking.
+that it causes. Time is CPU time, from generating a seed to its verdict. There are two workloads.
+*clusters* plays generated scenarios with faults, which is what the fuzzer runs most. *alone* has
+independent nodes whose databases keep sleeping and waking.
 """
 
 from __future__ import annotations
@@ -24,19 +25,20 @@ from sim.world.world import World
 
 NODES: Final = 5
 SEEDS: Final = 40
-"""The number of seeds in one round of the cluster mix."""
+"""How many generated scenarios one round of the *clusters* workload plays."""
 MACHINES: Final = 8
 DATABASES: Final = 40
-"""The number of databases on each machine of the alone mix."""
+"""The number of databases on each machine in the *alone* workload."""
 LASTS: Final = 120 * SECOND
 ROUNDS: Final = 5
 ACCEPTED: Final = 100_000
-"""The target for the cluster mix, in events per second on one idle core."""
+"""The speed that the simulator should reach in the *clusters* workload, in events per second on one
+idle core."""
 
 
 @frozen
 class Measured:
-    """The result of one round of one mix. ``seconds`` is the CPU time that the round took, and
+    """The result of one round of one workload. ``seconds`` is the CPU time that the round took, and
     ``simulated`` is the simulated time that it covered. Both are in seconds."""
 
     seeds: int
@@ -59,8 +61,8 @@ class Measured:
 
 
 def clusters(seed: int) -> Measured:
-    """Measure one round of the cluster mix: ``SEEDS`` consecutive seeds, beginning with
-    ``seed``."""
+    """Measure one round of the *clusters* workload, which plays the generated scenarios of
+    ``SEEDS`` consecutive seeds, beginning with ``seed``."""
     gc.collect()
     begun = time.process_time()
     events = now = 0
@@ -74,8 +76,8 @@ def clusters(seed: int) -> Measured:
 
 
 def world(seed: int) -> World:
-    """Build and start the world of the alone mix. Its nodes are independent. Their clients query a
-    database for ten seconds, and then pause long enough for it to hibernate."""
+    """Build and start the simulated world of the *alone* workload. Its nodes are independent. Their
+    clients query a database for ten seconds, and then pause long enough for it to hibernate."""
     machines = Machines(hibernation_timeout=5 * SECOND)
     built = World(
         seed,
@@ -110,65 +112,71 @@ def alone(seed: int) -> Measured:
 
 
 def best(seed: int) -> dict[str, Measured]:
-    """Return the fastest round of each mix, by the name of the mix. The mixes alternate, so that a
-    passing load on the host does not slow down all rounds of one mix."""
-    rounds = [{mix.__name__: mix(seed) for mix in (clusters, alone)} for _ in range(ROUNDS)]
-    for mix in rounds[0]:
-        assert len({results[mix].digest for results in rounds}) == 1, "rounds of one seed differ"
+    """Run each workload ``ROUNDS`` times, and return its fastest round, by the workload's name. The
+    workloads alternate, so that a passing load on the host does not slow down all rounds of one."""
+    rounds = [
+        {workload.__name__: workload(seed) for workload in (clusters, alone)} for _ in range(ROUNDS)
+    ]
+    for workload in rounds[0]:
+        assert len({results[workload].digest for results in rounds}) == 1, (
+            "rounds of one seed differ"
+        )
     return {
-        mix: max((results[mix] for results in rounds), key=lambda result: result.events_per_s)
-        for mix in rounds[0]
+        workload: max(
+            (results[workload] for results in rounds), key=lambda result: result.events_per_s
+        )
+        for workload in rounds[0]
     }
 
 
-def as_json(found: dict[str, Measured]) -> dict[str, Any]:
+def as_json(results: dict[str, Measured]) -> dict[str, Any]:
     """Return the result in the JSON format that all benchmarks share."""
-    first = found["clusters"]
-    second = found["alone"]
+    clustered = results["clusters"]
+    independent = results["alone"]
     return {
         "bench": "sim",
         "figures": {
             "clusters": {
-                "value": first.events_per_s,
+                "value": clustered.events_per_s,
                 "unit": "events/s",
                 "accepted": f"≥ {ACCEPTED}",
                 "accepted_of": "value",
-                "held": first.events_per_s >= ACCEPTED,
-                "seeds_per_s": first.seeds_per_s,
-                "events": first.events,
-                "seeds": first.seeds,
-                "simulated_per_real": first.simulated_per_real,
-                "digest": first.digest,
+                "held": clustered.events_per_s >= ACCEPTED,
+                "seeds_per_s": clustered.seeds_per_s,
+                "events": clustered.events,
+                "seeds": clustered.seeds,
+                "simulated_per_real": clustered.simulated_per_real,
+                "digest": clustered.digest,
             },
             "alone": {
-                "value": second.events_per_s,
+                "value": independent.events_per_s,
                 "unit": "events/s",
-                "events": second.events,
-                "digest": second.digest,
+                "events": independent.events,
+                "digest": independent.digest,
             },
         },
     }
 
 
-def lines(found: dict[str, Measured]) -> list[str]:
-    first = found["clusters"]
-    second = found["alone"]
+def lines(results: dict[str, Measured]) -> list[str]:
+    clustered = results["clusters"]
+    independent = results["alone"]
     return [
         (
-            f"{first.events_per_s:,} events/s on one core (accepted: ≥ {ACCEPTED:,}), with "
+            f"{clustered.events_per_s:,} events/s on one core (accepted: ≥ {ACCEPTED:,}), with "
             "codec, digest, invariants and clients' history on"
         ),
         (
-            f"{first.seeds_per_s} seeds/s: {NODES} nodes, heartbeats every 10 s, at least "
+            f"{clustered.seeds_per_s} seeds/s: {NODES} nodes, heartbeats every 10 s, at least "
             f"{cluster.MIN_FAULTS} faults in 60 s, then a healed world"
         ),
         (
-            f"{first.events:,} events in {first.seeds} seeds, "
-            f"{first.simulated_per_real:,.0f} times faster than real time; digest "
-            f"{first.digest}"
+            f"{clustered.events:,} events in {clustered.seeds} seeds, "
+            f"{clustered.simulated_per_real:,.0f} times faster than real time; digest "
+            f"{clustered.digest}"
         ),
         (
-            f"{second.events_per_s:,} events/s with {MACHINES} independent nodes, "
-            f"{DATABASES} databases each; digest {second.digest}"
+            f"{independent.events_per_s:,} events/s with {MACHINES} independent nodes, "
+            f"{DATABASES} databases each; digest {independent.digest}"
         ),
     ]

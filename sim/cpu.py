@@ -32,7 +32,7 @@ class Cpu:
         received. A finish time on this scale does not change when other work arrives."""
         self._used = 0.0
         self._at = 0
-        """The time up to which ``_served`` and ``_used`` are accounted."""
+        """The simulated time in µs up to which ``_served`` and ``_used`` have been advanced."""
         self._work: list[Work] = []
         """The unfinished work, as a heap with the earliest finish time first."""
         self._busy: dict[object, float] = {}
@@ -42,39 +42,42 @@ class Cpu:
         self._next_check: int | None = None
 
     def started(self, rqlited: object) -> None:
-        """Charge this rqlited's idle load from now on."""
-        self._serve()
+        """Record that this rqlited is running, so that from now on it uses a small share of a core
+        even without requests."""
+        self._account()
         self._databases.add(rqlited)
 
     def stopped(self, rqlited: object) -> None:
-        """Charge no idle load for this rqlited until it is started again."""
-        self._serve()
+        """Record that this rqlited is not running, so that it uses no CPU time until
+        :meth:`started` is called for it again."""
+        self._account()
         self._databases.discard(rqlited)
-        self._plan()
+        self._schedule_check()
 
     def do(self, process: object, needs: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` after the process's earlier work and ``needs`` µs of CPU
-        time."""
-        self._serve()
+        """Queue work that takes ``needs`` µs of CPU time in ``process``, behind that process's
+        earlier work. ``call(*arguments)`` is called when the work is finished."""
+        self._account()
         end = self._busy[process] = max(self._busy.get(process, 0.0), self._served) + needs
         heappush(self._work, (end, next(self._order), process, call, arguments))
-        self._plan()
+        self._schedule_check()
 
     def ended(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
-        """Remove a process that has exited, and return its unfinished calls in order."""
-        self._serve()
+        """Remove a process that has exited. Returns the callbacks of its unfinished work, with
+        their arguments, in the order in which they would have run."""
+        self._account()
         self._databases.discard(process)
-        left: list[Work] = []
+        unfinished: list[Work] = []
         if self._busy.pop(process, None) is not None:
-            left = sorted(job for job in self._work if job[2] is process)
+            unfinished = sorted(job for job in self._work if job[2] is process)
             self._work = [job for job in self._work if job[2] is not process]
             heapify(self._work)
-        self._plan()
-        return [(call, arguments) for *_, call, arguments in left]
+        self._schedule_check()
+        return [(call, arguments) for *_, call, arguments in unfinished]
 
     def used(self) -> float:
         """Return the CPU time that all cores together have used so far, in µs."""
-        self._serve()
+        self._account()
         return self._used
 
     @property
@@ -85,7 +88,8 @@ class Cpu:
         left = self.cores - awake * timings.IDLE_SHARE
         return min(1.0, max(left / busy, self.cores / (busy + awake)))
 
-    def _serve(self) -> None:
+    def _account(self) -> None:
+        """Advance ``_served`` and ``_used`` to the present simulated time."""
         now = self._schedule.now
         cores = len(self._databases) * timings.IDLE_SHARE
         if self._busy:
@@ -95,7 +99,7 @@ class Cpu:
         self._used += (now - self._at) * min(cores, self.cores)
         self._at = now
 
-    def _plan(self) -> None:
+    def _schedule_check(self) -> None:
         """Schedule a check for when the next piece of work would finish."""
         if self._work:
             left = max(0.0, self._work[0][0] - self._served)
@@ -108,11 +112,11 @@ class Cpu:
         if at != self._next_check:
             # This check is obsolete: a check for an earlier time has replaced it.
             return
-        self._serve()
+        self._account()
         while self._work and self._work[0][0] <= self._served + ROUNDING:
             end, _, process, call, arguments = heappop(self._work)
             if self._busy[process] == end:
                 del self._busy[process]
             call(*arguments)
         self._next_check = None
-        self._plan()
+        self._schedule_check()

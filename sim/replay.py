@@ -1,4 +1,5 @@
-"""Replays a node's flight recording through the real engine.
+"""Replays a node's flight recording through the real engine. A recording has the inputs and effects
+of the engine's steps. It consists of *segments*: files that each begin with the engine's state.
 
 A replay succeeds only if every step has the recorded effects, byte for byte, a recorded exception
 is raised again with the same text, and each segment ends in the state with which the next begins.
@@ -37,18 +38,19 @@ def files(where: Path) -> list[Path]:
     Raises RecordingError if the directory has no segments."""
     if not where.is_dir():
         return [where]
-    found = sorted(
+    segments = sorted(
         (path for path in where.glob(f"*{SUFFIX}") if path.stem.isdigit()),
         key=lambda path: int(path.stem),
     )
-    if not found:
+    if not segments:
         raise RecordingError(f"no recording ({SUFFIX}) is in {where}")
-    return found
+    return segments
 
 
 @define
 class Replay:
-    """One replay. ``steps`` and ``segments`` count what has been replayed.
+    """Runs the engine through a recording, and compares each step with the recorded one. ``steps``
+    and ``segments`` count what has been replayed so far.
 
     Args:
         echo: Receives each line of output.
@@ -95,8 +97,9 @@ class Replay:
                     )
 
     def _begin(self, path: Path, segment: Segment) -> None:
-        """Load a segment's checkpoint. If the segment continues the previous one, the checkpoint
-        must equal the state that the replay has reached. Raises Diverged if it does not."""
+        """Restore the engine from the state with which a segment begins. If the segment continues
+        the previous one, that state must equal the one that the replay has reached. Raises Diverged
+        if it does not."""
         before = self._last
         header = segment.header
         continues = (
@@ -110,8 +113,8 @@ class Replay:
                     f"it continues {before[0].name}, which ends in the middle of a step"
                 )
             if recording.checkpoint(self._node) != segment.state:
-                then = _facts("", recording.restored(segment.state).state)
-                divergence = _diff([*then], [*_facts("", self._node.state)])
+                recorded = _state_lines("", recording.restored(segment.state).state)
+                divergence = _diff([*recorded], [*_state_lines("", self._node.state)])
                 divergence = [line for line in divergence if not line.startswith(" ")]
                 heading = (
                     f"{before[0].name} does not lead to the state with which {path.name} begins:"
@@ -137,21 +140,26 @@ class Replay:
         effects: Effects | None = None
         data = None
         error = ""
-        at = ""
+        raised_at = ""
         try:
             effects = self._node.step(step.input)
             data = recording.effects_as_bytes(effects)
         except Exception as failure:  # noqa: BLE001 (whatever the engine raises)
             frame = traceback.extract_tb(failure.__traceback__)[-1]
             error = recording.error_as_text(failure)
-            at = f"{Path(frame.filename).name}:{frame.lineno}"
+            raised_at = f"{Path(frame.filename).name}:{frame.lineno}"
         seconds = (step.input.now - self._began) / 1e6
         heading = f"{where}, at {seconds:.6f} s"
         if (data, error) != (step.effects, step.error):
-            then = _lines(step.input, step.effects, step.error)
-            now = _lines(step.input, data, error, at)
+            recorded = _outcome_lines(step.input, step.effects, step.error)
+            replayed = _outcome_lines(step.input, data, error, raised_at)
             raise Diverged(
-                "\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *_diff(then, now)])
+                "\n".join(
+                    [
+                        f"{heading}: {INPUTS[type(step.input)](step.input)}",
+                        *_diff(recorded, replayed),
+                    ]
+                )
             )
         self.steps += 1
         if self.story and effects is not None:
@@ -167,9 +175,9 @@ class Replay:
                 )
                 self.echo(report.line(entry))
         if error:
-            self.echo(f"{heading}: the engine failed, as it did then: {error} [{at}]")
+            self.echo(f"{heading}: the engine failed, as it did then: {error} [{raised_at}]")
         if self.steps == self.until:
-            shown = _lines(step.input, step.effects, step.error)
+            shown = _outcome_lines(step.input, step.effects, step.error)
             self.echo("\n".join([f"{heading}: {INPUTS[type(step.input)](step.input)}", *shown]))
 
 
@@ -177,33 +185,36 @@ def _date(wall: int) -> str:
     try:
         return f"{datetime.fromtimestamp(wall / 1e6, UTC):%Y-%m-%d %H:%M:%S} UTC"
     except (ValueError, OverflowError, OSError):
-        raise RecordingError(f"it was never recorded {wall} µs after 1970") from None
+        raise RecordingError(f"its start time, {wall} µs after 1970, is no valid date") from None
 
 
-def _lines(given: Input, effects: bytes | None, error: str, at: str = "") -> list[str]:
-    """Format the outcome of a step as a trace does, with a line for each effect."""
+def _outcome_lines(
+    step_input: Input, effects: bytes | None, error: str, raised_at: str = ""
+) -> list[str]:
+    """Return a line for each of the encoded ``effects`` of a step, in the format of the simulator's
+    traces. If ``effects`` is None, return one line with the ``error`` that the step has raised."""
     if effects is None:
-        return [f"raised {error}" + (f" [{at}]" if at else "")]
+        return [f"raised {error}" + (f" [{raised_at}]" if raised_at else "")]
     trace = Trace(keep=True)
-    trace.step("", given, recording.effects_of(effects))
+    trace.step("", step_input, recording.effects_of(effects))
     return [line.strip() for line in trace.lines[1:]] or ["nothing"]
 
 
-def _facts(name: str, value: Any) -> Iterator[str]:
+def _state_lines(name: str, value: Any) -> Iterator[str]:
     """Yield a line for each value in an engine's state, so that two states can be compared."""
     kind = cast("type[Any]", type(value))
     if attrs.has(kind):
         for field in [field for field in attrs.fields(kind) if field.init]:
-            yield from _facts(
+            yield from _state_lines(
                 f"{name}.{field.name}" if name else field.name, getattr(value, field.name)
             )
     elif isinstance(value, dict):
         for key, item in cast("dict[Any, Any]", value).items():
-            yield from _facts(f"{name}[{key!r}]", item)
+            yield from _state_lines(f"{name}[{key!r}]", item)
     else:
         yield f"{name}: {value!r}"
 
 
-def _diff(then: list[str], now: list[str]) -> list[str]:
+def _diff(recorded: list[str], replayed: list[str]) -> list[str]:
     """Return a line diff, in which ``-`` marks the recording and ``+`` marks the replay."""
-    return [line for line in difflib.ndiff(then, now) if not line.startswith("?")]
+    return [line for line in difflib.ndiff(recorded, replayed) if not line.startswith("?")]

@@ -41,7 +41,7 @@ class Schedule:
         self._calls.insert(place, (call, arguments))
 
     def after(self, delay: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` ``delay`` µs from now."""
+        """Schedule ``call(*arguments)`` for ``delay`` µs after the present simulated time."""
         key = -self.now - delay
         place = bisect_left(self._times, key)
         self._times.insert(place, key)

@@ -1,4 +1,5 @@
-"""Latencies and timeouts of the model, in µs. A range is sampled uniformly.
+"""The latencies and timeouts of the simulated world, in µs. A ``Range`` is a minimum and a maximum,
+between which each time is drawn uniformly.
 
 The figures for rqlited were measured (two cores, loopback, rqlited 8.26.7). The store's commit, a
 snapshot, a node's start and ``CONNECT`` are estimates. None was tuned to make a scenario pass.
@@ -28,18 +29,21 @@ REPLAY: Final[Range] = (1 * MILLISECOND, 8 * MILLISECOND)
 """The time from when a leader is known until the log is applied. Until then a weak read sees only
 the last snapshot."""
 WEAK_READ: Final[Range] = (200, 450)
+"""The time that rqlited takes for a weak read, which does not go through the Raft log."""
 WRITE: Final[Range] = (2 * MILLISECOND, 4 * MILLISECOND)
 """The time to append, fsync and apply a write. A strong read goes through the log in the same
 way."""
 EXIT: Final[Range] = (10 * MILLISECOND, 20 * MILLISECOND)
-"""The time from SIGTERM until the process exits, once its HTTP requests have drained."""
+"""The time from SIGTERM until rqlited exits, once it has finished its HTTP requests."""
 SNAPSHOT: Final[Range] = (5 * MILLISECOND, 30 * MILLISECOND)
+"""The time that rqlited takes for a snapshot that no reader delays."""
 BOUNDS_POLL: Final = 250 * MILLISECOND
 """The interval at which a node polls its free disk space."""
 BUSY: Final = 5 * SECOND
 """How long a snapshot waits for running reads before it fails."""
 READ_CONTENTS: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
-"""The time to hash a small database, and to read its index before and after."""
+"""The time to compute the digest of a small database's contents, including reading its applied Raft
+index before and after."""
 SYNC_FILE: Final = 20 * MILLISECOND
 """The time to fsync a small database's file after a clean stop. This is an estimate."""
 ARCHIVE: Final[Range] = (2 * MILLISECOND, 20 * MILLISECOND)
@@ -47,29 +51,33 @@ FETCH: Final[Range] = (2 * MILLISECOND, 60 * MILLISECOND)
 """``ARCHIVE`` is the time to read a small log into the history, and ``FETCH`` is the time to copy a
 small history from other nodes. Both are estimates."""
 UPLOAD: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
-"""The time to put a small segment into a bucket. This is an estimate."""
+"""The time to upload a small file of a database's history to the backup bucket. This is an
+estimate."""
 PROGRESS: Final = 500 * MILLISECOND
-"""The interval at which the progress of a start is polled."""
+"""The interval at which a node checks whether a starting rqlited has made progress."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
 """The time from when rqlited serves requests until its supervisor notices that."""
 JOIN_INTERVAL: Final[Range] = (10 * MILLISECOND, 15 * MILLISECOND)
 JOIN_SLOWLY: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)
 JOIN_QUICK_ATTEMPTS: Final = 10
 JOIN_ATTEMPTS: Final = 60
-"""``JOIN_INTERVAL`` models -join-interval. To save events, the model waits ``JOIN_SLOWLY`` instead
-after the first ``JOIN_QUICK_ATTEMPTS``. All ``JOIN_ATTEMPTS`` together take about ten seconds, and
-a process that has used them up exits."""
+"""``JOIN_INTERVAL`` is the time between two attempts of an rqlited to join a Raft group. To save
+simulated events, the model waits ``JOIN_SLOWLY`` instead after the first ``JOIN_QUICK_ATTEMPTS``.
+All ``JOIN_ATTEMPTS`` together take about ten seconds, and a process that has used them up exits."""
 RAFT_RETRY: Final = 50 * MILLISECOND
-"""The interval at which a leader without a quorum retries the requests that it holds."""
+"""The interval at which a leader that has lost its quorum tries again to commit the requests that
+are waiting in it."""
 BOOTSTRAP: Final[Range] = (2 * MILLISECOND, 8 * MILLISECOND)
 """The time to write and sync the directory from which a member first starts."""
 HEAD_START: Final = 40 * MILLISECOND
-"""The head start of the node that a scenario names as ``leader``. It is longer than the difference
-between the start times of any two members."""
+"""If a scenario names a node as ``leader``, the other nodes are delayed by this time, so that it
+wins the election. It is longer than the difference between the start times of any two members."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
+"""The time from the exit of an rqlited until its node notices that."""
 PROBE_TIMEOUT: Final = 2 * SECOND
 LINGER: Final = 250 * MILLISECOND
-"""An rqlited is unused this long after its last request."""
+"""An rqlited counts as unused, and so may be paused, once this time has passed since its last
+request."""
 
 # The CPU costs apply to scenarios that set ``cores`` (``sim.cpu``). They were measured while three
 # nodes created, woke and hibernated databases of three replicas.
@@ -84,24 +92,29 @@ STEP_WORK: Final = 4 * MILLISECOND
 """The CPU time that a node needs for one input, including libp2p and the effects of the step. A
 wake and a sleep cost three nodes 380 ms for 100 inputs."""
 REPORT_WORK: Final = 500
-"""The CPU time that a node needs for a worker's report of use, or its request for a lease."""
+"""The CPU time that a node needs for a gateway worker's report that a database is in use, or for
+its request for a read lease."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
 many, and 2 ms if it comes alone."""
 WORKER_WORK: Final = 100
 """The CPU time that a gateway worker needs for one message from its node."""
 START_WORK: Final = 72 * MILLISECOND
-"""With ``full_costs``, a start takes this much more CPU time in each of the node, rqlited and the
-sandboxes. On a busy machine, a wake with its write cost three nodes 402 ms, their rqlited 348 ms
-and the other processes 255 ms. The costs above explain only 185, 150 and 2 ms of that."""
+"""If a scenario sets ``full_costs``, each start of an rqlited costs this much additional CPU time
+in each of three places: the node, rqlited and the sandboxes.
+
+On a busy machine, a wake with its write cost three nodes 402 ms, their rqlited 348 ms and the other
+processes 255 ms. The costs above explain only 185, 150 and 2 ms of that."""
 
 # These numbers of flushes apply to scenarios that set ``flush``. They were counted with strace.
 START_FLUSHES: Final = 9
-"""The flushes of an rqlited before its Raft runs."""
+"""How many times a starting rqlited flushes the disk before its Raft runs."""
 LOG_FLUSHES: Final = 2
-"""The flushes of one transaction in Raft's log file, which stores entries or a new term."""
+"""How many disk flushes one transaction in Raft's log file takes. Such a transaction stores entries
+or a new term."""
 VOTE_FLUSHES: Final = 2 * LOG_FLUSHES
-"""Raft stores the term and the candidate of a vote in separate transactions."""
+"""How many disk flushes it takes to store a vote. Raft stores its term and its candidate in two
+separate transactions."""
 
 # The node's process.
 HOUR: Final = 3600 * SECOND
@@ -117,40 +130,48 @@ CHANNEL: Final[Range] = (40, 150)
 """The time for one message over the channel between a node and a worker. A round trip takes 0.15
 ms."""
 WORKER_UP: Final[Range] = (220 * MILLISECOND, 650 * MILLISECOND)
+"""The time that a gateway worker takes to start."""
 WORKER_EOF: Final[Range] = (125 * MILLISECOND, 310 * MILLISECOND)
 """The time from a node's SIGKILL until its workers have seen EOF on their channel and exited."""
 WORKER_DRAIN: Final = 2 * SECOND
+"""How long a worker that is stopping may go on with its queries before it exits."""
 CHANNEL_LEASE: Final = 5 * SECOND
-"""An end of the channel that sends nothing for this long counts as dead. EOF alone is not enough,
-because a process that is paused by SIGSTOP closes nothing."""
+"""A node or a gateway worker takes the other for dead if it has received nothing from it for this
+long. Waiting for EOF is not enough, because a process that is paused by SIGSTOP closes nothing."""
 USED_EVERY: Final = 1 * SECOND
-"""A worker reports a database's queries at most this often."""
+"""A gateway worker notifies its node that a database is being queried at most once in this time."""
 SEALED_READ: Final[Range] = (1 * MILLISECOND, 4 * MILLISECOND)
 """The time to read a sleeping database's file, from opening it to closing it."""
 INTERRUPT: Final[Range] = (50, 3 * MILLISECOND)
-"""The time from the order to interrupt a read of a sealed copy until its connection is closed."""
+"""The time that a worker takes to interrupt a read of a hibernating database's file and close its
+connection, once the node has requested that."""
 SEALED_TIMEOUT: Final = 500 * MILLISECOND
-"""How long a worker waits for its node's permit to read a sealed copy."""
+"""How long a gateway worker waits for its node's permission to read the file of a hibernating
+database (a sealed copy)."""
 SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
-"""The shortest and the longest backoff before a worker requests that permit again, while a start is
-imminent."""
+"""The shortest and the longest backoff before a worker repeats its request to read a hibernating
+database's file, if that was denied because rqlited is about to start."""
 REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
-"""How long a worker has to close a sealed copy before its node kills it to unblock a start."""
+"""How long a gateway worker has to stop reading a hibernating database's file when rqlited is to
+start. After that, its node kills the worker."""
 QUERY_TIMEOUT: Final = 30 * SECOND
 """The time limit of a query (R37)."""
 GATE_TIMEOUT: Final = 15 * SECOND
-"""How long a query waits at a closed gate. This is longer than a creation (R40) or a wake (R43) may
-take."""
+"""How long a query waits for a replica that is not open for queries, for example during a wake.
+This is longer than a creation (R40) or a wake (R43) may take."""
 
 LEADER_TIMEOUT: Final = 15 * SECOND
-"""How long a gateway searches for a member that runs a query."""
+"""How long a gateway keeps trying the members of a database to find one that will run a query,
+which is normally the leader."""
 DETOUR_AFTER: Final = 500 * MILLISECOND
-"""When no gateway has answered as the leader for this long, a follower relays the query, or else
-runs the query itself."""
+"""If a gateway has not reached the leader's gateway for this long, it has a follower relay the
+query to the leader. If that fails too, a follower runs the query itself."""
 RELAY_TTL: Final = 30 * SECOND
-"""How long a gateway sends queries through a relay before it tries the leader again."""
+"""How long a gateway keeps sending queries through a follower that relays them, before it tries to
+reach the leader directly again."""
 DIVERT_AFTER: Final = 500 * MILLISECOND
-"""How long writes queue behind a batch whose outcome is unknown, before they go elsewhere."""
+"""How long writes wait behind an earlier batch of writes whose outcome is unknown, before they are
+tried on another member."""
 STAND_IN_TTL: Final = 5 * SECOND
 """How long a gateway sends queries to a follower that stands in for the leader, before it searches
 for the leader again."""
@@ -159,16 +180,20 @@ APPLY_TIMEOUT: Final = 1 * SECOND
 STALL_TIMEOUT: Final = 1 * SECOND
 """A local rqlited that does not respond for this long counts as stalled."""
 LEASE_RENEWAL: Final = 175 * MILLISECOND
-"""A read that finds less of its lease left than this requests the next one."""
+"""If a worker's read lease expires within this time, a read makes the worker request the next lease
+from its node."""
 LEASE_REPEAT: Final = 25 * MILLISECOND
-"""The worker repeats that request after this time, and then at doubling intervals."""
+"""The shortest time after which a worker repeats a request for a read lease that has not been
+granted yet. Further repetitions come at doubling intervals."""
 LEASE_WAIT: Final = 500 * MILLISECOND
-"""A read that has waited this long for a lease goes through the log."""
+"""A read that has waited this long for a read lease stops waiting, and goes through the Raft log as
+a strong read."""
 MOST_LAG: Final = 300 * MILLISECOND
 ROUND_TRIPS: Final = 50
 LEASE_LAGS: Final = 10
-"""A worker's timeouts last at least ``ROUND_TRIPS`` times its node's lag, which counts up to
-``MOST_LAG``. It repeats the request for a lease ``LEASE_LAGS`` times that lag later."""
+"""A node's *lag* is how late it handles its inputs, counted up to ``MOST_LAG``. A worker's timeouts
+last at least ``ROUND_TRIPS`` times that lag, and it waits ``LEASE_LAGS`` times the lag longer
+before it repeats a request for a read lease."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)
@@ -181,15 +206,18 @@ CLIENT_TIMEOUT: Final = 500 * MILLISECOND
 CLIENT_RETRY: Final = 100 * MILLISECOND
 """The delay before a client retries a refused connection."""
 HOP: Final[Range] = (300, 900)
+"""The one-way time of a forwarded request between two machines."""
 HOP_CONNECT: Final = 2 * SECOND
 """The timeout for connecting to another node's gateway."""
 HOP_AVOID: Final = 5 * SECOND
-"""How long a gateway is tried last after it has failed."""
+"""After a request to another node's gateway has failed, that gateway is tried only after all others
+for this long."""
 ROUTE_TTL: Final = 5 * SECOND
-"""How long a worker caches the members that its node named."""
+"""How long a gateway worker caches the list of a database's members that it has got from its
+node."""
 CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
-"""The time from the start of a node, or the repair of a link, until the connection is
-established."""
+"""The time from the start of a node, or the repair of a network link, until the node is connected
+to its peer."""
 HEALTH_POLL: Final = 1_000_000
 """The time until a node notices that its rqlited binary cannot be executed, or that it can
 again."""
@@ -198,5 +226,5 @@ PORT_CHECK: Final[Range] = (500_000, 4_000_000)
 FIRST_PORT_CHECK: Final = 1_000_000
 """The time from a node's start until it and its peers have found each other's ports open."""
 SPAWN: Final = 2_000
-"""The time until a new rqlited is tied to the life of its node. If the node is killed sooner, the
-process is left as an orphan."""
+"""The time after the spawn of an rqlited until its node has arranged for it to be killed when the
+node dies. If the node is killed sooner, the rqlited keeps running as an orphan."""

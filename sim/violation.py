@@ -7,11 +7,12 @@ from pathlib import Path
 
 
 class Violation(Exception):
-    """An invariant does not hold.
+    """Raised when a simulated run violates an invariant.
 
     Args:
-        invariant: Its P, H or R number in ``specs/design/``, or the name of the check.
-        what: The facts of this case.
+        invariant: The number of the violated rule, such as P32, in ``specs/design/``, or the name
+            of the check.
+        what: A description of what has happened in this run.
     """
 
     def __init__(self, invariant: str, what: str) -> None:

@@ -1,6 +1,6 @@
 # Alerts for Prometheus (R64). tests/node/admin/test_alerts.py lets each of them fire.
-# A node that is cut off thinks that all others are gone. So where the whole cluster is concerned,
-# the node with the best view counts.
+# A node that is cut off reports that all others are down. So an alert about such failures takes the
+# minimum over all nodes, which is the report of the node that reaches the most others.
 groups:
   - name: torpor
     rules:

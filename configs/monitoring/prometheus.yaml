@@ -1,4 +1,4 @@
-# Prometheus for the three machines of specs/guide/three-machines.md. The alerts expect this name of the job.
+# Prometheus for the three machines of specs/guide/three-machines.md. The alerts expect the job to be named torpor.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

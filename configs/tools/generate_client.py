@@ -63,7 +63,8 @@ from typing import Final, Literal, NamedTuple
 
 
 class Operation(NamedTuple):
-    """``path`` is that of its endpoint, if any. With ``many``, the result is a list in pages."""
+    """How the command calls one operation. ``path`` is the operation's HTTP endpoint, if it has
+    one. ``many`` means that the result is a list, which arrives in pages."""
 
     method: Literal["GET", "POST"]
     path: str

@@ -22,7 +22,8 @@ from protocol.turn import Turn
 
 
 class Move(NamedTuple):
-    """Any database of ``group`` may move its replica on ``source`` to ``target``."""
+    """A planned move of one hibernating replica from ``source`` to ``target``. ``group`` has
+    databases with the same members, any one of which may be chosen."""
 
     source: Peer
     target: Peer
@@ -30,7 +31,8 @@ class Move(NamedTuple):
 
 
 def poll(turn: Turn) -> bool:
-    """Begin the next move if it is this node's. Returns whether the cluster has one to make."""
+    """Begin the next move of a replica or a leader, if it is this node's turn. Returns whether
+    balancing may have more to do, so that the caller polls again soon."""
     state = turn.state
     if not state.config.rebalance_after:
         return False
@@ -48,8 +50,8 @@ def poll(turn: Turn) -> bool:
 
 
 def _degraded(turn: Turn) -> bool:
-    """Return whether a node is down, stopping, syncing, unhealthy, degraded or being
-    decommissioned, or a repair is due."""
+    """Return whether balancing has to wait, because a node is down, stopping, syncing, unhealthy,
+    degraded or being decommissioned, or a repair is due."""
     state = turn.state
     asleep = turn.state.catalog.groups("hibernating")
     # The copy that a move makes is incomplete too, but its database lacks no replica.
@@ -88,8 +90,9 @@ def _next_move(turn: Turn) -> Move | None:
 
 
 def _uneven(turn: Turn, source: Peer, target: Peer) -> bool:
-    """Return whether the two nodes differ enough for a move. Their loads must differ too, because
-    counts alone would move replicas to a node that has few only because they are large."""
+    """Return whether ``source`` has so many more replicas than ``target`` that one should move.
+    Their loads, which include the stored bytes, must differ as much. Counts alone would move
+    replicas to a node that has few only because they are large."""
     counts = turn.state.catalog.per_node
     loads = {peer: placement.rank(turn.state, peer, ()).load for peer in (source, target)}
     gap = min(counts[source] - counts[target], loads[source] - loads[target])

@@ -48,7 +48,8 @@ def _has_lasted(turn: Turn, period: AwakePeriod) -> bool:
 
 
 def poll(turn: Turn) -> bool:
-    """Begin this node's next move or handover. Returns whether the cluster may have one to make."""
+    """Begin a handover or the move of an awake replica, if it is this node's turn. Returns whether
+    balancing may have more to do, so that the caller polls again soon."""
     state = turn.state
     balance = turn.state.balance
     leaders = _leaders(turn)
@@ -87,8 +88,9 @@ def _is_settled(replica: Replica) -> bool:
 
 
 def _note_attempt(turn: Turn, backoff: Backoff) -> Backoff:
-    """Pause this node's balancing, and return the database's next backoff. That grows whatever the
-    outcome is, so no database is disturbed again and again."""
+    """Note an attempt to move or hand over a database: pause this node's balancing, and return the
+    backoff that follows ``backoff``. It grows even if the attempt succeeds, so that no database is
+    disturbed again and again."""
     turn.state.balance.paused_until = turn.now + overload.stretched(turn.state, limits.REPAIR_POLL)
     return observe.next_backoff(turn, backoff, limits.REPAIR_REPEAT)
 
@@ -97,7 +99,8 @@ def _note_attempt(turn: Turn, backoff: Backoff) -> Backoff:
 
 
 def _spread_leaders(turn: Turn, replicas: list[Replica], leaders: dict[Peer, int]) -> bool:
-    """Begin a handover to a node that leads fewer databases. Returns whether there is one."""
+    """Hand one database over to a node that leads at least two fewer than this one. ``leaders`` has
+    each node's count. Returns whether a handover has begun."""
     successors = {
         peer: count for peer, count in leaders.items() if _leads_fewer(turn, leaders, peer)
     }
@@ -111,8 +114,8 @@ def _leads_fewer(turn: Turn, leaders: dict[Peer, int], peer: Peer) -> bool:
 def _hand_over(
     turn: Turn, replicas: list[Replica], successors: dict[Peer, int], because: str
 ) -> bool:
-    """Hand one of these replicas' databases over to the successor that leads the fewest. Returns
-    whether a handover has begun."""
+    """Hand over one of these replicas' databases. ``successors`` has the number of databases that
+    each possible successor leads, and the lowest wins. Returns whether a handover has begun."""
     choices = [
         (successors[peer], replica.incarnation, peer)
         for replica in replicas
@@ -130,8 +133,9 @@ def _hand_over(
 
 
 def _may_hand_over(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member leads, and may give that up. A new leader waits, because its
-    predecessor may be about to request a move from it."""
+    """Return whether this member leads, and may hand over for balancing now. A new leader first
+    waits for ``MOVE_WINDOW``, because its predecessor may have handed over in order to have its own
+    replica moved."""
     election = replica.process.election
     if election is None or not handover.may_begin(turn, replica):
         return False
@@ -145,7 +149,8 @@ def _may_hand_over(turn: Turn, replica: Replica) -> bool:
 
 
 def _is_moving(turn: Turn) -> bool:
-    """Return whether any database gets a new member, or this node has just requested that."""
+    """Return whether a move may be under way: an awake database lists more members than it should
+    have, or this node has just requested a move."""
     state = turn.state
     balance = turn.state.balance
     if balance.requested in state.replicas and turn.now < balance.requested_until:
@@ -155,8 +160,8 @@ def _is_moving(turn: Turn) -> bool:
 
 
 def _next_move(turn: Turn, records: list[Record]) -> tuple[Peer, Peer]:
-    """Return the source and the target of the next move, or two empty strings. The only replica of
-    a database stays, because it always leads."""
+    """Return the source node and the target node of the next move of an awake replica, or two empty
+    strings. Databases with a single replica are not moved, because only a follower can move."""
     state = turn.state
     counts = Counter(peer for record in records for peer in record.peers)
     groups = {record.peers for record in records if record.wanted > 1}
@@ -171,8 +176,8 @@ def _next_move(turn: Turn, records: list[Record]) -> tuple[Peer, Peer]:
 
 def targets(turn: Turn, nodes: list[Peer]) -> list[Peer]:
     """Return those of the live ``nodes`` to which a replica may move. Such a node has disk space,
-    and a slot that no long-running database holds, so that the replica can run there. All nodes
-    count those databases from the directory, which has a move before any heartbeat does."""
+    and a slot that no long-running database holds, so that the replica can run there. Those
+    databases are counted from the directory, which shows a move sooner than heartbeats do."""
     state = turn.state
     records = [state.records[incarnation] for incarnation in state.balance.long_running or ()]
     held = Counter(peer for record in records for peer in record.peers)
@@ -191,8 +196,9 @@ def _uneven(more: int, fewer: int) -> bool:
 def _give_up_replica(
     turn: Turn, replicas: list[Replica], target: Peer, leaders: dict[Peer, int]
 ) -> None:
-    """Request the move of the smallest replica that fits. Only a follower moves, because the
-    leader executes the move, and no other member knows of the request."""
+    """Request that this node's smallest suitable replica be moved to ``target``. Only a follower
+    can move, because the leader executes the move, and the next leader would not know of it. So if
+    this node leads all suitable databases, it first hands one over."""
     state = turn.state
     balance = turn.state.balance
     movable = [

@@ -1,6 +1,7 @@
 """The engine's six state machines, declared with python-statemachine.
 
-Each replica has one of the first five, and only a transition changes their states:
+Only a declared transition changes the state of a machine. Each replica has its own instance of each
+of the first five:
 
 - ``lifecycle``: what the database is doing on this node. Users see this state.
 - ``process``: its rqlited process.

@@ -20,8 +20,9 @@ class ChartError(TypeError):
 
 @frozen
 class Transition:
-    """One declared transition. ``source`` may be a compound state. ``guards`` name properties of
-    the subject, which must all be true; ``actions`` name its methods, which run in order."""
+    """One declared transition. ``source`` may be a compound state. ``guards`` are names of
+    properties, which must all be true, and ``actions`` are names of methods, which run in order.
+    Both belong to the ``subject`` that is passed to :meth:`Chart.fire`."""
 
     chart: str
     source: str
@@ -35,8 +36,8 @@ class Transition:
 
 
 class Chart:
-    """A declaration that is compiled to a table. The constructor raises :class:`ChartError` if the
-    declaration uses a feature that is not modelled."""
+    """A state machine's declaration, compiled to a table of transitions. The constructor raises
+    :class:`ChartError` if the declaration uses a feature that the compiler does not model."""
 
     def __init__(self, declaration: type[StateMachine]) -> None:
         self.declaration = declaration
@@ -54,8 +55,8 @@ class Chart:
                         self._table.setdefault((state.id, transition.event), []).append(transition)
 
     def fire(self, state: str, event: str, subject: object = None) -> Transition | None:
-        """Run the actions of the first transition whose guards hold, and return it. If there is
-        none, do nothing and return None."""
+        """Find the first transition for ``event`` in ``state`` whose guards hold on ``subject``,
+        run its actions, and return it. If there is none, do nothing and return None."""
         for transition in self._table.get((state, event), ()):
             if all(getattr(subject, guard) for guard in transition.guards):
                 for action in transition.actions:
@@ -66,7 +67,7 @@ class Chart:
     def _compile(self, state: Any) -> list[Transition]:
         if self._names((*state.enter, *state.exit)) or state.parallel:
             raise ChartError(f"{state.id}: callbacks and parallel states are not modelled")
-        found: list[Transition] = []
+        compiled: list[Transition] = []
         for transition in state.transitions:
             if transition.initial:
                 continue
@@ -85,10 +86,10 @@ class Chart:
                 str(transition.event),
                 transition.targets[0].id,
             )
-            found.append(
+            compiled.append(
                 Transition(*where, self._names(transition.cond), self._names(transition.on))
             )
-        return found
+        return compiled
 
     def _names(self, callbacks: Any) -> tuple[str, ...]:
         for spec in callbacks:

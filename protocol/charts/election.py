@@ -21,10 +21,11 @@ class Election(StateMachine):
     leading = State()
 
     class electing(State.Compound):  # noqa: N801
-        waiting = State(initial=True)  # The member is between two rounds.
+        waiting = State(initial=True)  # The member waits for its next pre-vote.
         pre_voting = State()  # It has requested the support of all members.
-        supporting = State()  # It takes part in another member's round, and in no other.
-        deposing = State()  # It has ended the term without a pre-vote, and waits for all leases.
+        supporting = State()  # It supports another member's pre-vote or campaign, and no other.
+        # It has ended the term without a pre-vote, and waits for all read leases to expire.
+        deposing = State()
         campaigning = State()  # Its rqlited requests votes.
 
         pre_vote = waiting.to(pre_voting)

@@ -1,6 +1,6 @@
 """A member's part in one attempt to hibernate. :mod:`protocol.local.hibernation` sends the events.
 
-The state is never stored, because a vote must not outlive its process (P32).
+The state is never stored, because a vote to hibernate must be void after a restart (P32).
 """
 
 from typing import Final
@@ -15,7 +15,8 @@ class Hibernation(StateMachine):
     # A proposal has closed the gate. The member votes when no query is in flight (P30).
     closing = State()
     voted = State()
-    # The others hibernate without this member's vote, and it drains its gate (P33).
+    # The others hibernate without this member's vote. It has closed its gate, and waits for its
+    # queries to end before it stops too (P33).
     following = State()
     # The member is stopping or has stopped. It stays in this state until the next wake.
     stopping = State()
@@ -26,7 +27,7 @@ class Hibernation(StateMachine):
     void = voted.to(closing)
     follow = awake.to(following)
     stop = stopping.from_(voted, following)
-    # The member has no process, and takes the epoch of the sleep from the record.
+    # The member has no process, and assumes that it stopped in the epoch that the record names.
     assume = awake.to(stopping)
     reset = awake.from_(closing, voted, following, stopping)
 

@@ -21,7 +21,8 @@ class Lifecycle(StateMachine):
     """Of two transitions with the same source and event, the first whose guards hold is taken."""
 
     class starting(State.Compound, initial=True):  # noqa: N801
-        # The database is new and empty. A database that has an origin hibernates first.
+        # The database is new and empty. A new database with initial data, such as a fork, begins in
+        # `hibernating` instead.
         creating = State(initial=True)
         waking = State()
 
@@ -34,7 +35,8 @@ class Lifecycle(StateMachine):
         used = idle.to(active)
         replace = active.to(replacing)
         replaced = replacing.to(active)
-        # The change of members takes too long, and no client uses the database.
+        # No client uses the database, so it may hibernate although its change of members is
+        # pending.
         postpone = replacing.to(active)
 
     hibernating = State()
@@ -43,7 +45,8 @@ class Lifecycle(StateMachine):
     dropping = State()
     dropped = State(final=True)
 
-    # A member hibernates by its own vote, or follows the other members.
+    # A member stops either because it has voted for the hibernation (`commit`), or because it has
+    # learned that the others hibernate (`followed`).
     commit = serving.idle.to(hibernating, cond="vote_is_highest_promise", on="snapshot_and_stop")
     followed = serving.to(
         hibernating, cond="nothing_newer_promised", on=["close_gate", "snapshot_and_stop"]

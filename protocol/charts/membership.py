@@ -21,7 +21,7 @@ class Membership(StateMachine):
         promising = State()  # A majority promises an epoch.
         removing = State()  # Voters leave Raft's configuration (P51).
         storing = State()  # A majority stores the new list of members (P6).
-        joining = State()  # The new replica holds the lease of its join order (P52).
+        joining = State()  # The new replica has been ordered to join, within a deadline (P52).
 
         remove = promising.to(removing)
         store = removing.to(storing)

@@ -1,7 +1,8 @@
 """The rqlited process of one replica. :mod:`protocol.replica.process` sends the events.
 
-Only ``none`` leads to a start, and a process that was spawned returns there only when its exit is
-observed. So two processes never share a directory (P41).
+A start begins only from ``none`` or ``requesting``, in which there is no process. A process that
+was spawned returns to ``none`` only when its exit has been observed. So two processes never share a
+directory (P41).
 """
 
 # python-statemachine's annotation of `to` is wrong for a compound state.

@@ -15,12 +15,12 @@ class Reconfiguration(StateMachine):
     preparing = State(initial=True)  # Nodes fetch the origin. Nothing has changed yet.
     promising = State()  # A majority promises an epoch.
     fencing = State()  # The members stop for good, and report the ends of their logs.
-    accepting = State()  # The members fetch the successor's origin and end, and accept it.
+    accepting = State()  # The members fetch the next generation's data, and accept it.
     published = State(final=True)
 
     propose = preparing.to(promising)
     fence = promising.to(fencing)
-    force = preparing.to(fencing)  # A recovery has no majority that could promise.
+    force = preparing.to(fencing)  # A recovery has no majority that could promise an epoch.
     choose = fencing.to(accepting)
     retry = promising.from_(fencing, accepting)  # A member has promised a later epoch.
     publish = accepting.to(published)

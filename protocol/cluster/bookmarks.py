@@ -17,13 +17,15 @@ from protocol.wire.records import Bookmark, join_bookmarks
 
 
 def on_set(turn: Turn, order: SetBookmark) -> None:
-    """Set or delete a bookmark. A node that is still syncing rejects the order, because it may not
-    know the latest version, and its change would then silently lose."""
+    """Set a bookmark, or delete it if the order has no position. A node that is still syncing
+    rejects the order, because it may not know the latest version of the bookmark, which would then
+    silently override the change."""
     record = turn.state.records.get(order.incarnation)
     if record is None:
         turn.answer(order.request, "no-such-database", "this database was dropped meanwhile")
     elif turn.state.syncing:
-        turn.answer(order.request, "busy", "this node is still syncing: try again, or on another")
+        detail = "this node is still syncing: try again, or use another node"
+        turn.answer(order.request, "busy", detail)
     elif order.position and len(record.bookmarked.keys() - {order.name}) >= limits.BOOKMARKS:
         detail = f"a database has at most {limits.BOOKMARKS} bookmarks: delete one"
         turn.answer(order.request, "bad-request", detail)

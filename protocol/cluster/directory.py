@@ -1,8 +1,12 @@
 """The replicated directory: the records of all living databases, and which ones were ever seen.
 
-An *incarnation* is one life of a name, from creation to drop. A merge is a join, so the order of
-messages does not matter. An incarnation that was seen but is absent was dropped, and nothing
-brings it back. If a name has two databases, the facts of their creations decide (P15).
+An *incarnation* is one life of a name, from creation to drop. Its id contains a *dot*: the id of
+the store that created it, and that store's count of creations. ``state.context`` has the dots that
+this node has seen. An incarnation that was seen but has no record was dropped, and nothing brings
+it back.
+
+Merging records gives the same result in any order. If a name has two databases, the one with the
+higher creation attempt keeps it (P15).
 """
 
 from __future__ import annotations
@@ -17,15 +21,18 @@ from protocol.wire.rows import NamePromise
 
 
 def dropped(state: NodeState, incarnation: str) -> bool:
-    """Return whether the incarnation was dropped, which means that it was seen and is absent. A
-    cloned store may have used one dot for two incarnations. So while one of them lives, the dot
-    says nothing about the other one (P14)."""
+    """Return whether the incarnation was dropped: this node has seen its creation, and no longer
+    has its record.
+
+    A cloned store may have given two incarnations the same dot. While one of them has a record
+    here, having seen the dot does not show that the other one was dropped (P14)."""
     dot = dot_of(incarnation)
     return dot in state.context and dot not in state.dots and incarnation not in state.records
 
 
 def merge(turn: Turn, record: Record) -> Record | None:
-    """Merge a record durably. Returns the result, or None if the incarnation was dropped."""
+    """Merge a record into this node's directory, and store it. Returns the merged record, or None
+    if the incarnation was dropped."""
     state = turn.state
     incarnation = record.incarnation
     known = state.records.get(incarnation)
@@ -50,7 +57,8 @@ def merge(turn: Turn, record: Record) -> Record | None:
 def _store(turn: Turn, record: Record) -> None:
     state = turn.state
     incarnation = record.incarnation
-    # Any worker may have a request in a queue whose token another node has accepted.
+    # Notify the workers even if none has looked this database up. A queued request may carry a
+    # token that another node has accepted.
     if state.workers and incarnation in state.records:
         notify_workers(turn, state.records[incarnation], record)
     state.catalog.put(record)
@@ -62,7 +70,9 @@ def _store(turn: Turn, record: Record) -> None:
 
 
 def notify_workers(turn: Turn, before: Record, after: Record | None) -> None:
-    """Update what workers have cached to check tokens. ``after`` is None for a drop (P24)."""
+    """Notify the gateway workers if a database's tokens were revoked, so that they update the cache
+    with which they check tokens. ``after`` is the new record, or None if the database was dropped
+    (P24)."""
     if after is None:
         turn.act(Described(None, before.incarnation, None))
     elif after.token_generation != before.token_generation:
@@ -89,16 +99,16 @@ def _quarantine_duplicates(turn: Turn, internal: str) -> None:
 
 
 def chosen(state: NodeState, internal: str) -> Record | None:
-    """Return the record that a name resolves to, or None. If several records are not quarantined,
-    the latest one is chosen, because this node has not learned yet that the older one was
-    dropped."""
-    free = [record for record in state.living(internal) if record.phase != "quarantined"]
-    return max(free, key=by_creation, default=None)
+    """Return the record of the database that clients reach under this internal name, or None.
+    Quarantined databases are ignored. If several others remain, the latest creation wins, because
+    this node has not learned yet that the older one was dropped."""
+    usable = [record for record in state.living(internal) if record.phase != "quarantined"]
+    return max(usable, key=by_creation, default=None)
 
 
 def drop(turn: Turn, incarnation: str) -> Record | None:
-    """Delete a record but keep its dot, so that the incarnation counts as seen and absent. Returns
-    the record, or None if there was none."""
+    """Delete a database's record, but remember that its creation was seen, so that :func:`dropped`
+    is true from now on. Returns the deleted record, or None if there was none."""
     state = turn.state
     turn.see(dot_of(incarnation))
     record = state.records.pop(incarnation, None)

@@ -55,8 +55,9 @@ _Row = TypeVar("_Row", Record, NamePromise)
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
-    """Begin an exchange if the sender's directory differs, or this process has not merged it yet. A
-    sender whose store is not whole begins one itself."""
+    """Record a peer's heartbeat, and begin an exchange of directories with it if one is needed: its
+    root hash differs, or this node has just started and still waits for that peer. There is no
+    exchange with a peer whose store is not whole, because that peer begins one itself."""
     state = turn.state
     before = state.peers.get(sender)
     if not note_heartbeat(turn, sender, beat):
@@ -80,7 +81,9 @@ def begin(turn: Turn, peer: Peer) -> None:
 
 
 def request_round(turn: Turn, peer: Peer) -> None:
-    """Request a round from one peer. It replaces any round in progress with that peer."""
+    """Request the next round of directory differences from one peer, in place of any round in
+    progress with it. A round after the first is queued instead while an exchange with another peer
+    is advancing."""
     state = turn.state
     before = state.exchanges.get(peer, Exchange(0, 0))
     state.sync_rounds += 1
@@ -107,14 +110,16 @@ def _advancing(turn: Turn, exchange: Exchange) -> bool:
 
 
 def begin_syncing(turn: Turn) -> None:
-    """Sync again in a new life. Notify the workers that API keys may be missing until then."""
+    """Begin to sync again, after this node has learned that its former store was lost. Notify the
+    workers that API keys may be missing until the sync ends."""
     keys.notify_workers(turn, ())
     on_sync_timer(turn)
 
 
 def on_sync_timer(turn: Turn, _key: str = "") -> None:
-    """While syncing, repeat the requests, because messages may be lost. Log which nodes are missing
-    whenever that changes, so that an operator can act."""
+    """While this node is syncing, request the directories that it still lacks again, because
+    messages may be lost. Log which nodes are unreachable whenever that changes, so that an operator
+    can act."""
     state = turn.state
     turn.after("sync", "", limits.SYNC_TIMEOUT)
     missing = tuple(sorted(known_nodes.joined(turn) - state.synced))
@@ -145,8 +150,9 @@ def on_retire(turn: Turn, order: Retire) -> None:
 
 
 def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> None:
-    """Send the requester a list of what differs. If the requester's store was rolled back, it is
-    only notified of the rollback (P62)."""
+    """Send the requester one round of what differs between the two directories. If the requester's
+    store is behind the state that this node remembers of it, the requester is only notified of that
+    (P62)."""
     if not rollback.note(turn, sender, request):
         return
     known_nodes.may_join(turn, sender)
@@ -158,10 +164,10 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
             turn.send(
                 sender, messages.SyncPage(request.number, next(pages), leaf, after, upto, entries)
             )
-    for some in keys.differing(state, request.keys) if request.cursor == SYNC_START else ():
-        turn.send(sender, messages.SyncKeys(request.number, next(pages), some))
-    for some in quotas.differing(state, request.keys) if request.cursor == SYNC_START else ():
-        turn.send(sender, messages.SyncLimits(request.number, next(pages), some))
+    for page in keys.differing(state, request.keys) if request.cursor == SYNC_START else ():
+        turn.send(sender, messages.SyncKeys(request.number, next(pages), page))
+    for page in quotas.differing(state, request.keys) if request.cursor == SYNC_START else ():
+        turn.send(sender, messages.SyncLimits(request.number, next(pages), page))
     names: list[str] = []
     has_more_names = False
     if not request.whole:
@@ -177,8 +183,9 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
 
 
 def _filled(rows: Iterable[_Row]) -> Iterator[tuple[_Row, ...]]:
-    """Yield the rows in order, in parts that each fill one message. A part is never cut short of
-    ``limits.RECORDS_THAT_FIT`` rows, because older releases rely on getting so many."""
+    """Split the rows into parts that each fill one message, keeping their order. Every part but the
+    last has at least ``limits.RECORDS_THAT_FIT`` rows, because older releases rely on getting so
+    many."""
     part: list[_Row] = []
     part_bytes = 0
     for row in rows:
@@ -207,7 +214,9 @@ def _leaves_of_round(state: NodeState, request: messages.SyncRequest) -> tuple[l
 
 
 def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messages.Entry, ...]]]:
-    """Yield the contents of one leaf, in pages that together cover the whole leaf."""
+    """Yield the records of one leaf in pages, as ``(after, upto, entries)``. A page lists the short
+    hashes of the incarnations in the range (``after``, ``upto``], where an empty string means no
+    bound."""
     incarnations = sorted(state.in_leaf.get(leaf, ()))
     after = ""
     for at in range(0, max(1, len(incarnations)), limits.SYNC_PAGE):
@@ -230,10 +239,10 @@ def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
     them."""
     state = turn.state
     _drop(turn, message.dropped)
-    held = (
+    stored = (
         state.records[incarnation] for incarnation in message.want if incarnation in state.records
     )
-    records = next(_filled(held), ())
+    records = next(_filled(stored), ())
     absent = [
         incarnation
         for incarnation in (*message.want, *message.have)
@@ -249,8 +258,8 @@ def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
 
 
 def _drop(turn: Turn, incarnations: tuple[str, ...]) -> None:
-    """Drop the incarnations of which this node has a record or data. The others do not concern this
-    node."""
+    """Apply the drops that a peer has reported, for those incarnations of which this node has a
+    record or data on disk."""
     for incarnation in incarnations:
         if incarnation in turn.state.records or incarnation in turn.state.orphans:
             turn.inbox.append(messages.Dropped(incarnation))
@@ -260,13 +269,16 @@ def _drop(turn: Turn, incarnations: tuple[str, ...]) -> None:
 
 
 def _current(turn: Turn, sender: Peer, number: int) -> Exchange | None:
+    """Return the exchange with ``sender`` if ``number`` identifies its current round, or else
+    None."""
     exchange = turn.state.exchanges.get(sender)
     return exchange if exchange is not None and exchange.number == number else None
 
 
 def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
-    """Compare one range completely. Find the records that this node wants, those that the peer
-    lacks, and those that the peer holds although this node knows that they were dropped."""
+    """Compare a page of the peer's records with this node's records in the same range. Request
+    those that differ or are missing here, offer those that the peer lacks, and report those that
+    this node knows were dropped."""
     exchange = _current(turn, sender, page.number)
     state = turn.state
     if exchange is None or page.page in exchange.pages:
@@ -309,15 +321,18 @@ def _request_batch(
     have: tuple[str, ...] = (),
     dropped: tuple[str, ...] = (),
 ) -> None:
-    """Send a batch of differences. The round does not end before the peer has responded to it."""
+    """Send the peer one batch of differences: the records that this node wants, those that it has
+    and the peer lacks, and those that were dropped. The round does not end before the peer has
+    responded."""
     exchange.sent += 1
     exchange.batches[exchange.sent] = want
     turn.send(peer, messages.SyncWant(exchange.number, exchange.sent, want, have, dropped))
 
 
 def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
-    """Adopt promises of names, which this node may once have given itself. For each name, keep the
-    highest attempt (P10) and the creation that was stored last (P11)."""
+    """Merge the peer's promises of database names, which this node may have given too before it
+    lost its store. For each name, keep the highest attempt (P10) and the creation that was stored
+    last (P11)."""
     exchange = _current(turn, sender, message.number)
     state = turn.state
     if exchange is None:
@@ -338,8 +353,8 @@ def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None
 def on_sync_keys(
     turn: Turn, sender: Peer, message: messages.SyncKeys | messages.SyncLimits
 ) -> None:
-    """Merge the peer's keys or limits. The peer gets those of this node by its own exchange
-    (P23)."""
+    """Merge the API keys or application limits that a peer has sent. Nothing is sent back, because
+    the peer fetches this node's keys and limits in an exchange of its own (P23)."""
     if isinstance(message, messages.SyncKeys):
         keys.merge(turn, sender, message.keys)
     else:
@@ -354,16 +369,16 @@ def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> 
     """Merge the peer's records, drop what the peer knows to be dropped, and send the records that
     it wants or has in an older version."""
     state = turn.state
-    back = [
+    to_send = [
         state.records[incarnation] for incarnation in message.want if incarnation in state.records
     ]
     for record in message.records:
         mine = state.records.get(record.incarnation)
         if mine is not None and (joined := join(mine, record)) != record:
-            back.append(joined)
+            to_send.append(joined)
         turn.learn(record)
     _drop(turn, message.dropped)
-    for records in _filled(back):
+    for records in _filled(to_send):
         turn.send(sender, messages.SyncRecords(0, 0, records, (), ()))
     exchange = _current(turn, sender, message.number)
     if exchange is not None:
@@ -373,9 +388,9 @@ def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> 
 
 
 def _omitted(wanted: tuple[str, ...], response: messages.SyncRecords) -> tuple[str, ...]:
-    """Return the wanted incarnations for which the response may have had no room. A directory
-    without them would not be merged (P61). If the response has no record at all, it had room, so
-    the peer has none of them."""
+    """Return those of the ``wanted`` incarnations that the response may have left out for lack of
+    room. They must be requested again before the peer's directory counts as merged (P61). A
+    response without any record had room, so the peer has none of them."""
     if not response.records:
         return ()
     answered = {*response.dropped, *(record.incarnation for record in response.records)}
@@ -385,7 +400,8 @@ def _omitted(wanted: tuple[str, ...], response: messages.SyncRecords) -> tuple[s
 def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
     exchange = _current(turn, sender, done.number)
     if exchange is not None:
-        # The peer has responded to this process, so it has not found its store behind (P71).
+        # The peer would have sent a rollback notice instead if it knew a later state of this node's
+        # store (P71).
         rollback.on_witness(turn, sender)
         known_nodes.add_known(turn, done.known)
         exchange.total = done.pages
@@ -397,9 +413,9 @@ def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
 
 
 def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
-    """Finish the round once everything that was listed is compared, in whatever order it came.
-    After the last round the peer's directory is merged. A store that is not whole may lack
-    promises, so its answer never moves the cursor (P61)."""
+    """Finish the round if all its pages and responses have arrived, and request the next one. After
+    the last round, the peer's directory counts as merged. Neither applies to a peer whose store is
+    not whole, because it may lack promises (P61)."""
     if exchange.total is None or len(exchange.pages) < exchange.total or exchange.batches:
         return
     state = turn.state

@@ -1,4 +1,9 @@
-"""Decides from the responses to a promise request how an interrupted drop has ended (R8)."""
+"""Decides whether an interrupted drop must be completed or can be aborted (R8).
+
+The coordinator of any later epoch decides that from the responses to its promise request, which are
+collected in ``ballot``. Each says whether its sender has *prepared* the drop, by stopping its
+rqlited for it.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +16,10 @@ from protocol.wire.records import Record, enough
 
 
 def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
-    """Return the members that have prepared a drop (R8) that no record of a later epoch has
-    aborted."""
-    epoch = _recorded(replica, ballot)
+    """Return the responding members that have prepared a drop which is still undecided (R8). A drop
+    does not count if a record of its epoch or a later one exists, because that record has aborted
+    it."""
+    epoch = _newest_record_epoch(replica, ballot)
     return {
         peer
         for peer, status in ballot.statuses.items()
@@ -21,9 +27,9 @@ def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
     }
 
 
-def _recorded(replica: Replica, ballot: PromiseRound) -> int:
-    """Return the epoch of the newest record. The records in the responses are considered too,
-    because they are not stored yet."""
+def _newest_record_epoch(replica: Replica, ballot: PromiseRound) -> int:
+    """Return the epoch of the database's newest record. The records in the members' responses count
+    too, because this node has not merged them yet."""
     records = [
         replica.record,
         *(status.record for status in (ballot.statuses | ballot.abstaining).values()),
@@ -32,9 +38,8 @@ def _recorded(replica: Replica, ballot: PromiseRound) -> int:
 
 
 def _bound(ballot: PromiseRound) -> set[Peer]:
-    """Return the members that have fenced all earlier epochs. They include a member that has
-    rejected this epoch because it has promised the epoch to another node, or has promised a later
-    epoch."""
+    """Return the members that have promised the ballot's epoch or a later one, to any node. They
+    can no longer prepare a drop under an earlier epoch."""
     return {peer for peer, status in ballot.statuses.items() if status.promised >= ballot.epoch}
 
 
@@ -49,38 +54,43 @@ def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
 
 
 def _just_changed(record: Record) -> bool:
-    """Return whether the list of members may never have taken effect (P6). In that case a majority
-    of the former list may have prepared the drop, and only a majority of the present list is sure
-    to intersect that majority."""
+    """Return whether the list of members was changed in the record's own epoch, so that the change
+    may never have taken effect (P6). In that case a majority of the former list may have prepared
+    the drop, and only a majority of the present list is sure to intersect that majority."""
     return record.stamp.epoch == record.version.epoch
 
 
 def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
-    """Return whether the responses show how an interrupted drop has ended. If members that could
-    know are down, the drop stays undecided until they are back, or an operator repeats it. No drop
-    begins or continues while the unreachable members could serve."""
-    done = prepared(replica, ballot)
+    """Return whether the responses so far allow the coordinator to act: no drop is pending, or it
+    is clear whether to complete or abort it.
+
+    If members that could know are down, the drop stays undecided until they are back, or an
+    operator repeats it. No drop begins or continues while the unreachable members could form a Raft
+    quorum."""
+    have_prepared = prepared(replica, ballot)
     ordered = ballot.purpose == "drop"
-    if not ordered and (not done or can_abort(replica, ballot)):
+    if not ordered and (not have_prepared or can_abort(replica, ballot)):
         return True
-    out = excluded(turn, ballot)
-    unknown = {member.peer for member in replica.record.joined} - _bound(ballot) - done
-    goes_on = ordered or enough(done, replica.record) or unknown <= out
-    return goes_on and none_could_serve(replica.record, ballot.granted | out)
+    cannot_report = excluded(turn, ballot)
+    unknown = {member.peer for member in replica.record.joined} - _bound(ballot) - have_prepared
+    goes_on = ordered or enough(have_prepared, replica.record) or unknown <= cannot_report
+    return goes_on and none_could_serve(replica.record, ballot.granted | cannot_report)
 
 
 def excluded(turn: Turn, ballot: PromiseRound) -> set[Peer]:
-    """Return the nodes that run no rqlited, and will never report whether they have prepared the
-    drop. A node that merely had no data at some earlier time does not count, because it may have
-    served since."""
+    """Return the nodes that are retired, or have responded that they lost their store. They run no
+    rqlited, and will never report whether they have prepared the drop. A node that merely had no
+    data at some earlier time does not count, because it may have served since."""
     return turn.state.retired | ballot.abstaining.keys()
 
 
 def none_could_serve(record: Record, without: set[Peer]) -> bool:
-    """Return whether Raft has no quorum without the members in ``without``. A member that waits for
-    a copy may have no vote, but at least half of the members have one (P51). So the remaining
-    members must not be a majority of that half. With up to four members, this holds whenever
-    ``without`` is a majority."""
+    """Return whether the members other than those in ``without`` are certainly too few for a Raft
+    quorum.
+
+    A member that waits for a copy may have no vote, but at least half of the members have one
+    (P51). So the remaining members must not be a majority of that half. With up to four members,
+    this holds whenever ``without`` is a majority."""
     rest = sum(member.peer not in without for member in record.joined)
     fewest_voters = (len(record.joined) + 1) // 2
     return rest <= fewest_voters // 2

@@ -33,10 +33,11 @@ def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
 
 
 def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """Return the nodes that may coordinate, in order (P2). They are the eligible peers that are
-    not degraded or, if there are none, all live peers."""
-    known = live(turn, peers)
-    return tuple(peer for peer in known if _should_coordinate(turn, peer)) or known
+    """Return those of ``peers`` that may coordinate an operation, in the order in which they try
+    (P2). They are the ones that pass :func:`liveness.eligible` and are not degraded or, if there
+    are none, all live ones."""
+    live_peers = live(turn, peers)
+    return tuple(peer for peer in live_peers if _should_coordinate(turn, peer)) or live_peers
 
 
 def _should_coordinate(turn: Turn, peer: Peer) -> bool:
@@ -44,8 +45,8 @@ def _should_coordinate(turn: Turn, peer: Peer) -> bool:
 
 
 def present(replica: Replica) -> tuple[Peer, ...]:
-    """Return the joined members that have not reported a missing replica. A member without a
-    replica does not coordinate, so if it were waited for, nobody would."""
+    """Return the database's joined members, without those that have reported that they have no
+    replica. Such a member never coordinates, so the others must not wait for it to do so."""
     return tuple(
         member.peer
         for member in replica.record.joined
@@ -54,24 +55,27 @@ def present(replica: Replica) -> tuple[Peer, ...]:
 
 
 def coordinator(turn: Turn, replica: Replica) -> Peer:
-    """Return the first candidate among the members, or this node if none is live. The search stops
-    at the first candidate, because every sample of an idle database calls this function."""
-    known = live(turn, present(replica))
+    """Return the member that should coordinate this database's operations, or this node if no
+    member is live. It is the first of :func:`candidates`, found without building that list, because
+    every idle check calls this function."""
+    live_members = live(turn, present(replica))
     return next(
-        (peer for peer in known if _should_coordinate(turn, peer)), next(iter(known), turn.me)
+        (peer for peer in live_members if _should_coordinate(turn, peer)),
+        next(iter(live_members), turn.me),
     )
 
 
 def rank(turn: Turn, replica: Replica) -> int:
-    """Return how many candidates try before this node. Each candidate waits for those before it."""
+    """Return this node's place among the database's possible coordinators, where 0 is the first.
+    Callers delay their attempt in proportion to it, so that the members do not all try at once."""
     ranked = candidates(turn, present(replica))
     return ranked.index(turn.me) if turn.me in ranked else len(ranked)
 
 
 def timeout(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
-    """Return how long to wait for the members (µs). The time doubles whenever live members respond
-    too late. Otherwise, on a slow network, every response would be for an abandoned epoch, and the
-    retries would slow the network further."""
+    """Return how long a coordinator waits for the members' promises (µs). The time doubles whenever
+    live members respond too late. Otherwise, on a slow network, every response would be for an
+    abandoned epoch, and the retries would slow the network further."""
     return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
@@ -91,7 +95,8 @@ def request_epoch(
         purpose = "reconfigure"
     epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
     replica.epochs.round = PromiseRound(epoch, purpose, left, again)
-    # The other rounds have to end within the deadline of an operator or of a joining member.
+    # Only these timeouts grow with the node's lag. Rounds for other purposes have to end within the
+    # deadline of an operator or of a joining member.
     set_timer = turn.timeout if purpose in ("sleep", "wake", "rest") else turn.after
     set_timer("promise", replica.incarnation, timeout(replica))
     request = PromiseRequest(
@@ -122,9 +127,12 @@ def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> Non
 
 
 def _admits(replica: Replica, request: PromiseRequest) -> bool:
-    """Return whether the request fits this member's generation, since a promise counts for one
-    generation only. The successor of a fenced generation may be serving already, perhaps on other
-    members. So a fenced generation is not dropped, and its members do not change (P66)."""
+    """Return whether this member's generation allows it to grant the request. It grants none from a
+    later generation, since a promise counts for one generation only.
+
+    In a fenced generation it grants an epoch only for a reconfiguration. The successor may be
+    serving already, perhaps on other members, so the old members must neither drop the database nor
+    change its members (P66)."""
     if request.stamp.generation > replica.record.generation.number:
         return False
     return request.purpose == "reconfigure" or not (replica.ended and replica.record.fenced)
@@ -148,8 +156,9 @@ def on_promise_response(
     won: dict[Purpose, Callable[[Turn, Replica, PromiseRound], None]],
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """Count a response. Once a majority has promised the epoch, run the operation for which it was
-    requested, unless the epoch has been lost meanwhile (P5)."""
+    """Count a member's response to this node's request for an epoch. Once a majority has promised
+    the epoch, call the function in ``won`` for the request's purpose. If the epoch cannot be won,
+    or was superseded meanwhile, call the one in ``lost`` (P5)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
@@ -161,8 +170,10 @@ def on_promise_response(
     else:
         (ballot.granted if message.granted else ballot.rejected).add(sender)
         ballot.statuses[sender] = message.status
-    known = _others_serve(replica, ballot) and drop_quorum.outcome_known(turn, replica, ballot)
-    if enough(ballot.granted, replica.record) and known:
+    may_proceed = _others_serve(replica, ballot) and drop_quorum.outcome_known(
+        turn, replica, ballot
+    )
+    if enough(ballot.granted, replica.record) and may_proceed:
         promises.end_round(turn, replica)
         replica.epochs.late_answers = 0
         if promises.next_version(turn, replica, ballot.epoch) is not None:
@@ -177,7 +188,10 @@ def on_promise_response(
         promises.end_round(turn, replica)
         members = len(replica.record.joined)
         highest = replica.epochs.reported
-        because = f"{len(ballot.granted)} of {members} promised it, one knows of {highest}"
+        because = (
+            f"{len(ballot.granted)} of {members} members promised it, and the highest reported "
+            f"epoch is {highest}"
+        )
         turn.decide("epoch lost", replica, because, "P1", epoch=ballot.epoch)
         if ballot.purpose in REPAIR and not ballot.again:
             promises.fence(turn, replica, ballot.epoch)
@@ -187,24 +201,25 @@ def on_promise_response(
 
 
 def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
-    """Return whether no further response can win this epoch. If one node is dead and the other two
-    request the same epoch, they reject each other. If they waited for the third node, both would
-    time out again and again."""
+    """Return whether the request for this epoch has failed, so that waiting for more responses is
+    useless. That includes a rejection while all missing members are down: two members that request
+    the same epoch reject each other, and would otherwise wait for the dead third one each time."""
     members = {member.peer for member in replica.record.joined}
     missing = members - ballot.statuses.keys()
-    few = len(ballot.rejected) > len(members) - replica.record.quorum
-    return few or not missing or (bool(ballot.rejected) and not live(turn, missing))
+    too_many_rejections = len(ballot.rejected) > len(members) - replica.record.quorum
+    return too_many_rejections or not missing or (bool(ballot.rejected) and not live(turn, missing))
 
 
 def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
-    """Return whether the other members can make the change for which the epoch was requested. Most
-    purposes need only promises. A change of Raft's configuration also needs a Raft quorum without
-    the member that is being repaired (P51), and without a member that leaves."""
+    """Return whether enough ready members have promised the epoch to make the change for which it
+    was requested. Only a repair needs that: it changes Raft's configuration, which takes a Raft
+    quorum without the member that is being repaired (P51), and without a member that leaves."""
     if ballot.purpose not in REPAIR or len(replica.record.joined) == 1:
         return True
     # The member that is being repaired is not ready, because it has no process or no data.
     ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}
-    # A member whose voter has left keeps running until a list of members omits it.
+    # A member that was removed from Raft's configuration still reports that it is ready, until the
+    # record omits it.
     if ballot.left is not None:
         ready.difference_update(voteless(replica))
     return enough(ready, ballot.left or replica.record)
@@ -223,7 +238,8 @@ def _lose(
     ballot: PromiseRound,
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """Fence a lost epoch (P3). This node has promised it to itself, and nobody can use it now."""
+    """Give up an epoch that this node has failed to win, and the operation that needed it. The node
+    has promised the epoch to itself, so it fences it, which keeps it from ever being used (P3)."""
     promises.fence(turn, replica, ballot.epoch)
     _give_up(turn, replica, ballot, lost)
 
@@ -251,4 +267,6 @@ def on_promise_deadline(
 
 
 def note_reported(replica: Replica, promised: int) -> None:
+    """Remember the epoch that a member has reported as promised, so that this node's next request
+    is for a higher one."""
     replica.epochs.reported = max(replica.epochs.reported, promised)

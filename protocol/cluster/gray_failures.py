@@ -6,7 +6,7 @@ a :class:`HealthReport`. From these it decides whether it is *degraded*:
 
     hung-disk, slow-disk    its disk takes many times as long as those of a majority
     cut-off                 the nodes that it does not reach are a majority
-    broken-link             it does not reach some node, and a third one has chosen it to step back
+    broken-link             it does not reach some node, and a third node has blamed it for that
 
 A degraded node gives up its leaders, and is not ready for a load balancer. Every rule compares it
 with other nodes, so a cause that all nodes have in common degrades none. A peer whose reports have
@@ -50,7 +50,8 @@ class Round(NamedTuple):
 
 
 class Detector:
-    """The detector of one node. All times are in µs."""
+    """Decides in periodic rounds which nodes are degraded, as one node sees them. All times are in
+    µs."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
@@ -59,7 +60,8 @@ class Detector:
         self.verdicts: dict[Peer, Degradation] = {}
         """The degraded nodes as of the last round, this one included."""
         self._syncs = deque([0] * limits.SYNCS_KEPT, maxlen=limits.SYNCS_KEPT)
-        """For each recent round, how long the last sync had taken."""
+        """One sample for each recent round: how long the last disk sync took, or how long the
+        current one had been running if that was longer."""
         self._reports: dict[Peer, tuple[int, HealthReport]] = {}
         """The last report of each peer, and the time of the round before its arrival. A peer that
         has sent none is not judged, because this node may still be connecting to it."""
@@ -70,7 +72,8 @@ class Detector:
 
     @property
     def interval(self) -> int:
-        """The time between two rounds. It grows in large clusters, to bound the messages."""
+        """The time between two rounds (µs). It grows with the number of nodes, to limit how many
+        reports each node sends in a second."""
         return max(limits.HEALTH_ROUND, len(self._state.known) * limits.HEALTH_ROUND_PER_NODE)
 
     def on_report(self, sender: Peer, report: HealthReport) -> None:
@@ -79,9 +82,11 @@ class Detector:
             self._reports[sender] = self._now, report
 
     def round(self, now: int, last_sync: int, unsynced_for: int) -> Round:
-        """Judge all nodes. ``last_sync`` is the duration of the last sync that has succeeded, and
-        ``unsynced_for`` is for how long the next one has been tried. ``now`` must not count the
-        time in which this node could not run, or it would take its own pause for its peers'."""
+        """Run one round: decide which nodes are degraded, and build this node's report.
+
+        ``last_sync`` is the duration of the last disk sync that has succeeded, and ``unsynced_for``
+        is for how long the next one has been tried. ``now`` must not count the time in which this
+        node could not run, or its peers would seem unresponsive after its own pause."""
         self._now = now
         self._syncs.append(max(last_sync, unsynced_for))
         peers = tuple(peer for peer in self._state.known if self._takes_part(peer))
@@ -104,12 +109,14 @@ class Detector:
         changed = sorted({peer for peer, _ in verdicts.items() ^ self.verdicts.items()})
         self.verdicts = verdicts
 
-        # A node reports the worse of two figures, and judges itself by the better of two. So when
-        # all disks change together, none looks slower only because its peers' reports are older.
+        # A node reports the worse of its latest and its average sync time, but judges itself by the
+        # better of its latest and its median. So when all disks slow down together, none looks
+        # slower only because its peers' reports are older.
         sync_time = max(self._syncs[-1], sum(self._syncs) // len(self._syncs))
         valid_for = round(limits.SILENT_ROUNDS * self.interval)
         if own is None and self._is_outlier(unsynced_for, serving):
-            # The process may block on its disk before the verdict, which must not delay that.
+            # This node's disk seems to hang, and may block the process before it can report that. A
+            # shorter validity lets the peers find it unresponsive sooner.
             valid_for -= min(unsynced_for, valid_for // 2)
         return Round(
             HealthReport(sync_time, valid_for, own, tuple(unreachable), self._blame(reachable)),
@@ -118,22 +125,25 @@ class Detector:
         )
 
     def _takes_part(self, peer: Peer) -> bool:
-        """Return whether this is another node whose release knows the reports. Nothing of them is
-        stored, so they need not wait until an upgrade is finalized."""
+        """Return whether ``peer`` is another node whose release understands health reports. Reports
+        are never stored, so they may be sent before an upgrade is finalized."""
         view = self._state.peers.get(peer)
         return view is not None and view.versions.newest >= HealthReport.SINCE
 
     def _judge_self(
         self, serving: list[HealthReport], unreachable: list[Peer]
     ) -> Degradation | None:
+        """Return why this node is degraded, or None. ``serving`` has the reports of the peers that
+        can serve clients, and ``unreachable`` lists the peers whose reports have stopped."""
         is_blamed = any(self._me in report.blamed for report in serving)
         self._blamed_rounds = self._blamed_rounds + 1 if is_blamed else 0
 
-        # A node that has announced its stop is known not to serve on the other side of a partition.
+        # Nodes in a planned stop do not count, because they cannot be serving on the other side of
+        # a partition.
         if self._is_majority(sum(peer not in self._state.away for peer in unreachable)):
             return self._held("cut-off")
         if not serving:
-            # This may be the last gateway that a load balancer has.
+            # No other node serves, so this one must stay ready: it may be the load balancer's last.
             return None
         latest = self._syncs[-1]
         if latest >= limits.HUNG_SYNC and self._is_outlier(latest, serving):
@@ -144,7 +154,7 @@ class Detector:
             return self._held("slow-disk")
         if self._blamed_rounds >= limits.BLAMED_ROUNDS:
             return self._held("broken-link")
-        # One slow sync degrades no node, but it keeps a degraded one from returning just now.
+        # One slow sync does not degrade a node, but it delays the recovery of a degraded one.
         is_slow = latest >= limits.SLOW_SYNC and self._is_outlier(latest, serving)
         return self.verdicts.get(self._me) if is_slow or self._now < self._held_until else None
 
@@ -157,13 +167,15 @@ class Detector:
         return count >= majority(len(self._state.known))
 
     def _is_outlier(self, sync_time: int, serving: list[HealthReport]) -> bool:
-        """Return whether the peers with much faster disks are a majority without this node."""
+        """Return whether this node's ``sync_time`` is abnormal: the serving peers whose disks are
+        more than ``SLOW_RATIO`` times as fast are a majority of all nodes."""
         faster = [report for report in serving if report.sync_time * limits.SLOW_RATIO < sync_time]
         return self._is_majority(len(faster))
 
     def _held(self, cause: Degradation) -> Degradation:
-        """Return this verdict, and keep it for a while after its cause has ended. That time doubles
-        with each relapse, because a disk may be fast only while it has no work."""
+        """Return ``cause``, and arrange that this node stays degraded for a while after the cause
+        has ended. That time doubles with each relapse, because a disk may be fast only while it has
+        no work."""
         if self._me not in self.verdicts:
             is_recent = self._now < self._held_until + limits.DEGRADED_HOLD_MAX
             relapsed = is_recent and cause == self._last_cause
@@ -174,8 +186,9 @@ class Detector:
         return cause
 
     def _blame(self, reachable: dict[Peer, HealthReport]) -> tuple[Peer, ...]:
-        """Choose one end of each broken link to step back, if a majority remains. Only a node that
-        reaches both ends can choose, because each end takes the other for dead."""
+        """For each pair of peers that cannot reach each other, choose the one that should count as
+        degraded. Choose none unless the remaining nodes are a majority. Only a node that reaches
+        both can choose, because each of the two takes the other for dead."""
 
         def guilt(peer: Peer) -> tuple[bool, int, Peer]:
             return reachable[peer].degraded is not None, len(reachable[peer].unreachable), peer

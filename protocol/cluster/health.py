@@ -35,7 +35,7 @@ from protocol.wire.records import Record, enough
 
 PORT_NAMES: Final[dict[Port, str]] = {"raft": "Raft port", "gateway": "internal gateway port"}
 
-# --- what the others ask --------------------------------------------------------------------------
+# --- queries about a node's health ----------------------------------------------------------------
 
 
 def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Condition | None:
@@ -49,7 +49,8 @@ def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Conditi
 
 
 def closed_ports(turn: Turn, peer: Peer) -> tuple[Port, ...]:
-    """Return the ports because of which a live node is unhealthy."""
+    """Return the closed ports that make ``peer`` unhealthy. The result is empty if it is healthy,
+    down, or unhealthy for another reason."""
     return turn.state.unhealthy[peer].closed_ports if condition(turn, peer) else ()
 
 
@@ -59,13 +60,14 @@ def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
 
 
 def should_lead(turn: Turn, peer: Peer) -> bool:
-    """Return whether this node is neither unhealthy nor degraded (P82)."""
+    """Return whether ``peer`` is neither unhealthy nor degraded (P82)."""
     return peer not in turn.state.degraded and not condition(turn, peer)
 
 
 def fit_to_lead(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
-    """Return those of ``peers`` that are live and should lead, and whose ports this node has found
-    open. A node that has just started has no verdict yet, so a lack of one is not enough."""
+    """Return those of ``peers`` that are live, neither unhealthy nor degraded, and whose ports this
+    node has found open. The ports must have been checked, because a node that has just started has
+    not judged its own health yet."""
     return [
         peer
         for peer in peers
@@ -75,19 +77,22 @@ def fit_to_lead(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
 
 
 def ports_are_checked(turn: Turn, peer: Peer) -> bool:
-    """Return whether this node has tried the ports of a live node since that was started."""
+    """Return whether this node has tried to connect to the ports of ``peer`` since the peer's last
+    start. ``peer`` must be live."""
     state = turn.state
     return peer == turn.me or state.ports_checked.get(peer) == state.peers[peer].process
 
 
 def degradation(turn: Turn, peer: Peer) -> Degradation | None:
-    """Return the gray failure that the status shows for this node, unless heartbeats say more."""
+    """Return the kind of gray failure that the status should show for ``peer``, or None. A node
+    that is down or in a planned stop is shown as such instead, unless its disk hangs."""
     verdict = turn.state.degraded.get(peer)
     if peer in turn.state.away or not liveness.is_live(turn, peer):
         # A disk that hangs also stops the heartbeats, and so explains why the node is down.
         return verdict if verdict == "hung-disk" else None
     if verdict == "unresponsive":
-        # The first heartbeat of a node that returns comes some rounds before the new verdict.
+        # When a node returns, its heartbeat arrives some rounds before the verdict is lifted. So a
+        # recent heartbeat hides the verdict.
         silent_for = turn.now - turn.state.peers[peer].last_seen
         return verdict if silent_for > limits.SILENT_ROUNDS * limits.HEALTH_ROUND else None
     return verdict
@@ -108,30 +113,32 @@ def takes_copies(turn: Turn, peer: Peer) -> bool:
 
 
 def dispensable(turn: Turn, record: Record) -> bool:
-    """Return whether this node is unhealthy, and the healthy members are a quorum without it."""
+    """Return whether this node is unhealthy and the database can do without it, because its healthy
+    members are a quorum."""
     return bool(condition(turn, turn.me)) and enough(healthy(turn, record.peers), record)
 
 
 def needs_reserve(turn: Turn, record: Record) -> bool:
-    """Return whether the database has no quorum without members that are short of disk. It then
-    runs in their reserves, and takes only writes that delete (P37). Replicas have the same data, so
-    their disks usually fill together."""
+    """Return whether the database has no quorum without members whose free disk space is below
+    ``node.disk_reserve``. It then uses that reserve, and takes only writes that delete (P37).
+    Replicas have the same data, so their disks usually fill together."""
     conditions = [condition(turn, peer) for peer in record.peers]
-    short = any(found is not None and found.kind == "disk" for found in conditions)
+    short = any(fault is not None and fault.kind == "disk" for fault in conditions)
     return short and not enough(healthy(turn, record.peers), record)
 
 
 def replaceable(turn: Turn, peer: Peer, record: Record) -> bool:
-    """Return whether this member has been unhealthy for so long that it counts as dead."""
+    """Return whether ``peer`` is to be replaced in this database like a dead member: it has been
+    unhealthy for ``replace_after``, and most nodes are healthy."""
     if not condition(turn, peer, record.wanted):
         return False
     return 0 < turn.state.config.replace_after <= waited(turn, peer) and most_are_healthy(turn)
 
 
 def waited(turn: Turn, peer: Peer) -> int:
-    """Return how long this unhealthy node has waited for its replacement (µs). The wait begins
-    again after a time in which the healthy nodes were no majority, because the nodes then recover
-    one by one, and the last ones should get their whole time."""
+    """Return for how long ``peer`` has been unhealthy, as counted against ``replace_after`` (µs).
+    The count restarts while the healthy nodes are no majority. After such an outage the nodes
+    recover one by one, and the last ones should not be replaced at once."""
     return turn.now - max(turn.state.unhealthy[peer].since, turn.state.outbreak_at)
 
 
@@ -220,8 +227,8 @@ def _own_condition(turn: Turn) -> tuple[Condition | None, tuple[Port, ...]]:
 
 
 def _port_fault(turn: Turn, port: Port) -> str:
-    """Return how the connections to this kind of port fail between this node and most others, or an
-    empty string."""
+    """Return a description of the fault if most other nodes cannot connect to this node's ``port``,
+    or it cannot connect to theirs. Otherwise return an empty string."""
     state = turn.state
     config = turn.state.config
     if _closed(turn, turn.me, port):
@@ -243,26 +250,27 @@ def _closed(turn: Turn, peer: Peer, port: Port) -> bool:
 
 
 def _most(count: int, of: int) -> bool:
-    """Return whether ``count`` is more than half. The report of a single node must not be enough,
-    because that node's firewall would then make all others unhealthy."""
+    """Return whether ``count`` is more than half of ``of``. A port counts as closed only if most
+    nodes report that, because one node's firewall would otherwise make all others unhealthy."""
     return 2 * count > of
 
 
-def _note(turn: Turn, peer: Peer, now: Condition | None, closed: tuple[Port, ...]) -> bool:
-    """Record a node's verdict. Returns whether it has changed."""
+def _note(turn: Turn, peer: Peer, verdict: Condition | None, closed: tuple[Port, ...]) -> bool:
+    """Record a node's own verdict on its health, where a ``verdict`` of None means healthy and
+    begins its probation. Returns whether the verdict has changed."""
     state = turn.state
     period = state.unhealthy.get(peer)
-    if now == (period and period.condition):
+    if verdict == (period and period.condition):
         return False
-    if now is None:
+    if verdict is None:
         assert period is not None
         period.condition = None
         period.until = turn.now + limits.PROBATION * state.heartbeat_interval(peer)
         turn.decide("node healthy", None, "it can host replicas again", "P78", peer=peer)
     else:
         period = state.unhealthy.setdefault(peer, Unhealthy(turn.now))
-        period.condition = now
+        period.condition = verdict
         period.changed_at = turn.now
-        turn.decide("node unhealthy", None, now.reason, "P78", peer=peer)
+        turn.decide("node unhealthy", None, verdict.reason, "P78", peer=peer)
     period.closed_ports = closed
     return True

@@ -60,31 +60,32 @@ def on_create(turn: Turn, order: CreateKey) -> None:
 
 
 def on_revoke(turn: Turn, order: RevokeKey) -> None:
-    """Revoke every key with that id. If there are two, neither may be used any more."""
-    found = [key for key in turn.state.keys.values() if key.id == order.id]
-    if not found:
+    """Revoke the API key with the order's id. Ids are short, so two keys may have the same one, and
+    then both are revoked."""
+    matching = [key for key in turn.state.keys.values() if key.id == order.id]
+    if not matching:
         syncing = (
             "; this node is still syncing, and may not know it yet" if turn.state.syncing else ""
         )
         turn.answer(order.request, "rejected", f"no key {order.id[:64]!r} is known here{syncing}")
         return
-    left = [key for key in found if not key.revoked]
-    for key in left:
+    unrevoked = [key for key in matching if not key.revoked]
+    for key in unrevoked:
         turn.broadcast(KeyUpdate(evolve(key, revoked=True)))
-    result = f"is revoked{_unreachable(turn, 'refuse')}" if left else "was revoked before"
-    turn.answer(order.request, None, f"key {order.id} of {_owner(found[0])} {result}")
+    result = f"is revoked{_unreachable(turn, 'refuse')}" if unrevoked else "was revoked before"
+    turn.answer(order.request, None, f"key {order.id} of {_owner(matching[0])} {result}")
 
 
 def _owner(key: ApiKey) -> str:
     return key.app or "the cluster"
 
 
-def _unreachable(turn: Turn, will: str) -> str:
-    """Return a clause that names the nodes that are down, or an empty string. An operator who
-    revokes a key needs to know these nodes (R61)."""
+def _unreachable(turn: Turn, verb: str) -> str:
+    """Return a clause for the operator's response that names the nodes that are down, and says that
+    they will ``verb`` the key when they are back (R61). It is empty if all nodes are live."""
     down = [peer for peer in turn.state.known if not liveness.is_live(turn, peer)]
     return (
-        f"; these nodes are down, and will {will} it when they are back: {', '.join(down)}"
+        f"; these nodes are down, and will {verb} it when they are back: {', '.join(down)}"
         if down
         else ""
     )
@@ -102,7 +103,7 @@ def merge(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
     state = turn.state
     changed: list[ApiKey] = []
     new = 0
-    because = "an operator says so" if sender == turn.me else f"{sender} told"
+    because = "an operator requested it" if sender == turn.me else f"{sender} sent it"
     for key in keys:
         known = state.keys.get(key.digest)
         joined = key if known is None else join_keys(known, key)
@@ -124,7 +125,8 @@ def merge(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
-    """Yield, in pages, all keys in the leaves that differ from ``theirs``."""
+    """Yield, in pages, this node's API keys in those leaves of the digest tree that differ from a
+    peer's. ``theirs`` has the peer's encoded leaves."""
     leaves = set(digest.differing_keys(state, theirs))
     if leaves:
         yield from pages(
@@ -132,9 +134,9 @@ def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
         )
 
 
-def pages(found: list[T]) -> Iterator[tuple[T, ...]]:
-    for at in range(0, len(found), limits.KEYS_PAGE):
-        yield tuple(found[at : at + limits.KEYS_PAGE])
+def pages(rows: list[T]) -> Iterator[tuple[T, ...]]:
+    for at in range(0, len(rows), limits.KEYS_PAGE):
+        yield tuple(rows[at : at + limits.KEYS_PAGE])
 
 
 # --- this node's gateway --------------------------------------------------------------------------
@@ -148,9 +150,10 @@ def notify_workers(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
 
 
 def notify_worker(turn: Turn, worker: int) -> None:
-    """Send all keys to a worker that has joined. Only the last part says that they are complete."""
-    for some in pages([key for _, key in sorted(turn.state.keys.items())]):
-        turn.act(Keys(worker, some, False))
+    """Send all API keys to a gateway worker that has just connected, in pages. A last, empty
+    message says whether the list is complete, which it is not while this node is syncing."""
+    for page in pages([key for _, key in sorted(turn.state.keys.items())]):
+        turn.act(Keys(worker, page, False))
     turn.act(Keys(worker, (), not turn.state.syncing))
 
 
@@ -158,7 +161,7 @@ def notify_worker(turn: Turn, worker: int) -> None:
 
 
 def load(state: NodeState, rows: list[ApiKey]) -> None:
-    """Load the keys that an earlier process stored."""
+    """Add the API keys from this node's store to its state and its digest tree, at boot."""
     for key in rows:
         digest.replace_key(state, key)
         state.keys[key.digest] = key

@@ -39,17 +39,20 @@ def count(turn: Turn) -> None:
 
 
 def joined(turn: Turn) -> set[Peer]:
-    """Return the other known nodes whose stores were whole once, or may have been."""
+    """Return the other known nodes that have joined the cluster, which means that they may have
+    completed a sync, and so may have taken part in decisions."""
     return {peer for peer, row in turn.state.nodes.items() if row.joined}
 
 
 def may_have_voted(turn: Turn) -> set[Peer]:
-    """Return the joined nodes over which a syncing node counts its majority. A peer is left out if
-    it has responded that it is joining too, and no earlier store of it is known. Such a peer has
-    counted this node since that response (P61)."""
+    """Return the other nodes over which a syncing node counts its majority: the joined ones, except
+    those that cannot have voted.
+
+    A peer cannot have voted if it has responded that it is still joining, and no earlier store of
+    it is known. Such a peer has counted this node since that response (P61)."""
     nodes = turn.state.nodes
     unjoined = turn.state.unjoined
-    never = {
+    on_first_store = {
         peer
         for peer, store in unjoined.items()
         if store and peer in nodes and nodes[peer].life <= 1
@@ -57,13 +60,13 @@ def may_have_voted(turn: Turn) -> set[Peer]:
     return {
         peer
         for peer in joined(turn)
-        if peer not in never or nodes[peer].store not in ("", unjoined[peer])
+        if peer not in on_first_store or nodes[peer].store not in ("", unjoined[peer])
     }
 
 
 def admit(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
-    """Durably add the sender and the nodes that it knows. Returns whether to accept its
-    heartbeat."""
+    """Update the known and the retired nodes from a heartbeat, durably. Returns False if the
+    heartbeat must be ignored, because its sender is retired or the cluster has too many nodes."""
     because = f"{sender} knows that an operator retired it"
     if turn.me in beat.retired:
         # The report counts even if its sender is retired, because the other nodes now ignore this
@@ -82,6 +85,8 @@ def admit(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
 
 
 def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
+    """Add ``peer`` to the known nodes, or mark it as joined. Returns False if it cannot be added:
+    it is this node, is retired, or would exceed ``KNOWN_NODES``."""
     state = turn.state
     row = state.nodes.get(peer)
     if row is not None:
@@ -104,8 +109,9 @@ def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
 
 
 def counted(turn: Turn) -> tuple[KnownNode, ...]:
-    """Return the other known nodes. They are sent inside a response, because a separate message
-    could be lost (P11, P61)."""
+    """Return the other known nodes, each with its newest known store, for a response to a creation
+    or a sync. The list is part of that response, because a separate message could be lost (P11,
+    P61)."""
     nodes = turn.state.nodes
     return tuple(
         [
@@ -116,13 +122,14 @@ def counted(turn: Turn) -> tuple[KnownNode, ...]:
 
 
 def may_join(turn: Turn, peer: Peer) -> None:
-    """Treat a peer as joined because this node responds to it. The response may make its store
-    whole, and the heartbeat that says so may be lost."""
+    """Mark a peer as joined, because this node is about to send it its directory. That may complete
+    the peer's first sync, and the heartbeat that says so may be lost."""
     _note(turn, peer, True)
 
 
 def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
-    """Add the nodes that a response names. Returns those that are new here."""
+    """Add the nodes that a peer's response lists to the known nodes, and note any newer store of
+    theirs. Returns the nodes that were not known before."""
     state = turn.state
     new: list[Peer] = []
     for node in named:
@@ -133,8 +140,8 @@ def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
             new.append(node.peer)
         row = state.nodes[node.peer]
         if node.life == row.life and node.store and row.store and node.store != row.store:
-            # Two stores of one peer claim the same life, and nobody can say which is the later one.
-            # So the peer must begin a new life.
+            # Two stores of one peer have the same life number, and nobody can say which is the
+            # later one. Raising the number makes both outdated, so the peer must begin a new store.
             write(turn, Known(node.peer, row.joined, life=row.life + 1))
         elif (node.life, node.store) > (row.life, row.store):
             write(turn, Known(node.peer, row.joined, node.store, node.life))
@@ -142,8 +149,9 @@ def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
 
 
 def counts(turn: Turn, peer: Peer, life: int) -> bool:
-    """Return whether a response from this life of the peer's store counts for a majority. It no
-    longer counts once the peer is retired, or has lost that store and its promises (P62)."""
+    """Return whether a response of ``peer`` counts for a majority. ``life`` is the number of the
+    store from which it responded. The response no longer counts once the peer is retired, or has
+    lost that store and its promises (P62)."""
     row = turn.state.nodes.get(peer)
     return peer in turn.state.known and (row is None or life >= row.life)
 
@@ -151,7 +159,8 @@ def counts(turn: Turn, peer: Peer, life: int) -> bool:
 def write(turn: Turn, row: Known) -> None:
     before = turn.state.nodes.get(row.peer)
     if before is not None and 0 < before.life < row.life:
-        # The peer has lost its store, so it would no longer name this node to the next requester.
+        # The peer has lost the store in which it knew this node, so it would not name this node to
+        # the next one that syncs. The earlier sync with it therefore no longer counts.
         turn.state.synced.discard(row.peer)
     turn.state.nodes[row.peer] = row
     turn.write(f"known/{row.peer}", row)
@@ -164,7 +173,8 @@ def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...]
 
 
 def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
-    """Return the fingerprints of the other nodes' gateways, from their signed heartbeats."""
+    """Return the fingerprints of the certificates of the other nodes' gateways, as their signed
+    heartbeats have announced them."""
     views = turn.state.peers
     return tuple(
         sorted({views[peer].fingerprint for peer in turn.state.known if peer in views} - {b""})
@@ -178,7 +188,7 @@ def notify_worker(turn: Turn, worker: int) -> None:
 
 
 def retire(turn: Turn, *peers: Peer, because: str) -> None:
-    """Remove these nodes permanently. This node stops if it is one of them."""
+    """Remove these nodes from the cluster permanently. This node stops if it is one of them."""
     state = turn.state
     new = [peer for peer in sorted(set(peers)) if peer not in state.retired]
     for peer in new:
@@ -231,13 +241,15 @@ def on_retire(turn: Turn, order: Retire) -> None:
             f"{limits.RETIRED} nodes are retired, which is the most that a cluster can store",
         )
     else:
-        left = sum(record.member(peer) is not None for record in state.records.values())
+        memberships = sum(record.member(peer) is not None for record in state.records.values())
         retire(turn, peer, because="an operator says that it is gone for good")
-        lost = (
-            f"databases with a member there: {left}" if left else "no database had a member there"
+        affected = (
+            f"databases with a member there: {memberships}"
+            if memberships
+            else "no database had a member there"
         )
         turn.answer(
             order.request,
             None,
-            f"{peer} is retired for good; {len(state.known)} nodes are known; {lost}",
+            f"{peer} is retired for good; {len(state.known)} nodes are known; {affected}",
         )

@@ -20,7 +20,8 @@ from protocol.wire.messages import AwayNode, Heartbeat, Load, Port, TransferRequ
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
-    """Return whether ``peer`` is this node, or its last heartbeat is recent enough."""
+    """Return whether ``peer`` is this node, or has sent a heartbeat within ``HEALTH_MISSES`` of its
+    intervals."""
     state = turn.state
     if peer == state.config.peer:
         return True
@@ -32,9 +33,9 @@ def is_live(turn: Turn, peer: Peer) -> bool:
 
 
 def eligible(turn: Turn, peer: Peer) -> bool:
-    """Return whether ``peer`` may coordinate, as far as this node knows. For that, the peer must be
-    able to promise, must see a majority of the known nodes as live, and must be seen as live by a
-    majority."""
+    """Return whether ``peer`` may coordinate operations, as far as this node knows. The peer must
+    be live and not syncing, must see a majority of the known nodes as live, and must be seen as
+    live by a majority."""
     known = turn.state.known
     peers = turn.state.peers
     me = turn.me
@@ -52,7 +53,7 @@ def eligible(turn: Turn, peer: Peer) -> bool:
 def heartbeat(turn: Turn) -> Heartbeat:
     state = turn.state
     known = tuple(peer for peer in state.known if peer == turn.me or peer in state.nodes)
-    own = state.unhealthy.get(turn.me)
+    unhealthy = state.unhealthy.get(turn.me)
     # Balancing begins when all nodes announce their load, and needs the messages of a handover.
     may_balance = state.versions.written >= TransferRequest.SINCE
     return Heartbeat(
@@ -82,7 +83,7 @@ def heartbeat(turn: Turn) -> Heartbeat:
         zone=state.config.zone,
         stored=state.disk_stored,
         host=state.config.host,
-        unhealthy=own.condition if own else None,
+        unhealthy=unhealthy.condition if unhealthy else None,
         blocked=_blocked_indexes(state, known, "raft"),
         spare=state.spare(),
         raft=state.config.raft,
@@ -90,7 +91,7 @@ def heartbeat(turn: Turn) -> Heartbeat:
         interval=state.config.health_interval,
         leader_timeout=state.config.leader_timeout,
         blocked_gateways=_blocked_indexes(state, known, "gateway"),
-        closed_ports=own.closed_ports if own else (),
+        closed_ports=unhealthy.closed_ports if unhealthy else (),
     )
 
 
@@ -109,7 +110,8 @@ def _blocked_ports(beat: Heartbeat) -> dict[Peer, tuple[Port, ...]]:
 
 
 def load(turn: Turn, peer: Peer) -> Load | None:
-    """Return what runs on a node, or None if it is down or does not announce that."""
+    """Return the numbers of awake replicas and of leaders on ``peer``, or None if it is down or its
+    heartbeats do not announce them."""
     state = turn.state
     if peer != turn.me:
         return state.peers[peer].load if is_live(turn, peer) else None
@@ -121,6 +123,8 @@ def load(turn: Turn, peer: Peer) -> Load | None:
 
 
 def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
+    """Return the nodes that are down for a planned stop, each with the time left until it should be
+    back."""
     away = turn.state.away
     now = turn.now
     down = [peer for peer in turn.state.known if peer in away and not is_live(turn, peer)]
@@ -155,9 +159,11 @@ def beat(turn: Turn, _key: str = "") -> None:
 
 
 def introduce(turn: Turn, coordinator: Peer) -> None:
-    """Send the coordinator a heartbeat first, on the same stream, because a coordinator ignores
-    unknown nodes. If that heartbeat is lost, only this node's vote is lost with it, since the
-    response itself lists the nodes to count (P11)."""
+    """Send a heartbeat to the coordinator of a creation ahead of this node's response, if the
+    coordinator may not know all nodes yet. It ignores messages from nodes that it does not know.
+
+    If that heartbeat is lost, only this node's vote is lost with it, since the response itself
+    lists the nodes to count (P11)."""
     view = turn.state.peers.get(coordinator)
     if coordinator != turn.me and (view is None or not view.known.issuperset(turn.state.nodes)):
         turn.send(coordinator, heartbeat(turn))
@@ -181,7 +187,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         return False
     if sender not in turn.state.retired and not upgrade.admits(turn, sender, beat.versions):
         return False
-    fresh = not is_live(turn, sender)
+    was_down = not is_live(turn, sender)
     if not known_nodes.admit(turn, sender, beat):
         return False
     rollback.note(turn, sender, beat)
@@ -220,6 +226,6 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         turn.act(TrustGateways(None, known_nodes.trusted_gateways(turn)))
     _note_away(turn, sender, beat)
     upgrade.activate(turn)
-    if fresh:
+    if was_down:
         turn.decide("node live", None, "its heartbeat arrived", "R45", peer=sender)
     return True

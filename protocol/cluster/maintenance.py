@@ -17,7 +17,8 @@ from protocol.wire.messages import DecommissionOrder
 
 
 def expected(turn: Turn, peer: Peer) -> bool:
-    """Return whether this peer is in a planned stop, and may still be back in time."""
+    """Return whether ``peer`` has announced a planned stop, and the time by which it wants to be
+    back has not passed yet."""
     return turn.now < turn.state.away.get(peer, 0)
 
 
@@ -29,9 +30,9 @@ def is_decommissioning(turn: Turn, peer: Peer) -> bool:
 
 
 def yields(turn: Turn) -> bool:
-    """Return whether this node leaves the Raft leadership to other members. A node that is
-    unhealthy or being decommissioned does so, because its replicas can be replaced only while they
-    do not lead. So does a node that is degraded or stopping."""
+    """Return whether this node should let other members lead its databases. That is so if it is
+    unhealthy or being decommissioned, because its replicas can be replaced only while they do not
+    lead, and also if it is degraded or stopping."""
     is_leaving = turn.state.decommissioning or turn.state.stopping
     return is_leaving or not health.should_lead(turn, turn.me)
 
@@ -54,7 +55,8 @@ def on_decommission(turn: Turn, order: Decommission) -> None:
 
 
 def on_order(turn: Turn, message: DecommissionOrder) -> None:
-    """Apply an operator's command, from this or another node."""
+    """Begin or cancel the decommissioning of this node, store that, and announce it in a heartbeat.
+    The operator may have given the command on any node."""
     if message.begin == turn.state.decommissioning:
         return
     turn.state.decommissioning = message.begin

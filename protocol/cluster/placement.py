@@ -16,7 +16,7 @@ from protocol.wire.messages import CreateResponse
 from protocol.wire.records import Member
 
 BYTES_PER_REPLICA: Final = 64 << 20
-"""This many stored bytes weigh as much as one more replica."""
+"""In a node's load, this many stored bytes count as much as one replica."""
 
 
 class Rank(NamedTuple):
@@ -35,14 +35,18 @@ class Rank(NamedTuple):
     """The number of the node's replicas, plus its stored bytes in units of
     ``BYTES_PER_REPLICA``."""
     busy: int
-    """The negated number of free slots."""
+    """The node's free slots of ``max_databases``, negated so that more free slots rank better."""
 
 
 def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) -> Rank:
     """Return how well ``peer`` suits a database whose other replicas are on ``others``. ``room`` is
     the number of free slots in its offer; omit it to compare nodes that are members already."""
-    own = zone(state, peer)
-    same_zone = sum(zone(state, other) == own for other in others if other != peer) if own else 0
+    peer_zone = zone(state, peer)
+    same_zone = (
+        sum(zone(state, other) == peer_zone for other in others if other != peer)
+        if peer_zone
+        else 0
+    )
     load = _replicas(state, peer) + _stored(state, peer) // BYTES_PER_REPLICA
     avoided = peer in state.unhealthy or peer in state.degraded or not spare(state, peer)
     return Rank(avoided, same_zone, room <= 1, load, -room)
@@ -69,7 +73,9 @@ def zone_count(state: NodeState, peers: Iterable[Peer]) -> int:
 
 
 def may_move(state: NodeState, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
-    """Return whether ``target`` could replace the member ``source``, in no fewer zones."""
+    """Return whether a database with these ``members`` may move its replica from ``source`` to
+    ``target``. The target must not be a member yet, and the move must not reduce the number of
+    zones."""
     if source not in members or target in members:
         return False
     after = [target if peer == source else peer for peer in members]
@@ -136,6 +142,10 @@ def choose(
     chosen: dict[Peer, Member] = {}
     while offers and len(chosen) < count:
         ranks = {node: rank(state, node, chosen, room) for node, (_, room) in offers.items()}
-        *_, peer = min((it[:2], node not in sources, it, node) for node, it in ranks.items())
+        # The first two fields of a rank are about health and zones.
+        *_, peer = min(
+            (node_rank[:2], node not in sources, node_rank, node)
+            for node, node_rank in ranks.items()
+        )
         chosen[peer], _ = offers.pop(peer)
     return tuple(chosen.values())

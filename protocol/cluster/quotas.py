@@ -29,16 +29,17 @@ def value(state: NodeState, app: str, kind: LimitKind, default: int = UNSET) -> 
 
 
 def history_limit(state: NodeState, now: int, app: str, default: int) -> int:
-    """Return how many bytes the application's dropped databases may hold. 0 means unlimited. The
-    result is also 0, so that nothing is deleted, while this node may not know the limit, or the
-    limit is so new that a mistyped one may still be corrected."""
+    """Return how many bytes the histories of the application's dropped databases may take, or 0 for
+    no limit. So that nothing is deleted by mistake, the result is also 0 while this node is
+    syncing, and for a while after the size limit has changed."""
     unsure = state.syncing or now < state.history_grace.get(app, 0)
     return 0 if unsure else value(state, app, "size", default)
 
 
 def may_create(state: NodeState, app: str, name: str) -> bool:
-    """Return whether the application's limit allows it to have this database. Creations that are in
-    progress on this node count against the limit."""
+    """Return whether the application may have a database of this name without exceeding its limit
+    on the number of databases. Creations that are in progress on this node count against the
+    limit."""
     most = value(state, app, "databases")
     names = state.catalog.names
     if most <= 0 or f"{app}/{name}" in names:
@@ -51,8 +52,8 @@ def may_create(state: NodeState, app: str, name: str) -> bool:
 
 def on_set(turn: Turn, order: SetLimits) -> None:
     """Set an application's limits, each with a version above the known one. A node that is still
-    syncing rejects the order, because it may not know the latest version, and its change would then
-    silently lose."""
+    syncing rejects the order, because it may not know the latest version, which would then silently
+    override the change."""
     state = turn.state
     app = order.app
     try:
@@ -61,7 +62,8 @@ def on_set(turn: Turn, order: SetLimits) -> None:
         turn.answer(order.request, "invalid-name", str(error))
         return
     if state.syncing:
-        turn.answer(order.request, "busy", "this node is still syncing: try again, or on another")
+        detail = "this node is still syncing: try again, or use another node"
+        turn.answer(order.request, "busy", detail)
     elif len(state.quotas.keys() | {f"{app}/{kind}" for kind, _ in order.values}) > limits.QUOTAS:
         turn.answer(order.request, "busy", f"a cluster can store at most {limits.QUOTAS} limits")
     else:
@@ -73,7 +75,11 @@ def on_set(turn: Turn, order: SetLimits) -> None:
             )
         turn.broadcast(SyncLimits(0, 0, tuple(changed)))
         down = ", ".join(peer for peer in state.known if not is_live(turn, peer))
-        later = f"; down now, and to apply them once they are back: {down}" if down else ""
+        later = (
+            f"; these nodes are down, and will apply them when they are back: {down}"
+            if down
+            else ""
+        )
         unused = "" if state.catalog.per_app[app] else "; it has no database yet"
         turn.answer(order.request, None, f"the limits of {app} are set{later}{unused}")
 
@@ -94,7 +100,8 @@ def merge(turn: Turn, sender: Peer, received: Iterable[AppLimit]) -> None:
 
 
 def load(turn: Turn, rows: list[AppLimit]) -> None:
-    """Load the stored limits. Their age is not stored, so each size counts as new."""
+    """Load the applications' limits from the store, at boot. The store does not say when a limit
+    was set, so each size limit begins its grace period again (see :func:`history_limit`)."""
     for limit in rows:
         _put(turn, limit)
     if rows:
@@ -110,7 +117,8 @@ def _put(turn: Turn, limit: AppLimit) -> None:
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[AppLimit, ...]]:
-    """Yield, in pages, all limits in the leaves that differ from ``theirs``."""
+    """Yield, in pages, this node's application limits in those leaves of the digest tree that
+    differ from a peer's. ``theirs`` has the peer's encoded leaves."""
     leaves = set(digest.differing_keys(state, theirs))
     rows = sorted(state.quotas.items()) if leaves else []
     return keys.pages([limit for _, limit in rows if digest.leaf_of(limit.app) in leaves])

@@ -23,7 +23,8 @@ RUNNING = ("creating", "active", "idle", "waking", "replacing")
 
 
 def of(replica: Replica) -> ReplicaStatus:
-    """Return this member's own view, as it reports it to others."""
+    """Return the status of this replica that is sent to other nodes: its promised epoch, its state,
+    and its record."""
     state = replica.state
     slept = replica.sleep_epoch if replica.state == "hibernating" else 0
     if replica.drop.epoch:
@@ -54,8 +55,8 @@ def known(turn: Turn, incarnation: str) -> ReplicaStatus | None:
 
 
 def send(turn: Turn, to: Peer, incarnation: str) -> None:
-    """Respond to a stale message of another node with the status or ``Dropped``, if either is
-    known."""
+    """Send another node this node's status of the database, so that it can catch up. Send
+    ``Dropped`` instead if the database was dropped, and nothing if this node cannot tell."""
     if to == turn.me:
         return
     if (own := known(turn, incarnation)) is not None:

@@ -49,11 +49,13 @@ from protocol.wire.records import Member, Record
 from protocol.wire.rows import Forgotten, Known, ProcessMark
 
 EPOCHS_OF_A_LIFE: Final = 10**9
-"""This number is more epochs than a database uses: it allows ten a second for three years."""
+"""Each time that a database's only member loses its store, it skips to the next multiple of this
+many epochs. No database uses so many: they allow ten a second for three years."""
 
 
 def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | RollbackNotice) -> bool:
-    """Return whether the store of this ``report`` is behind the ``newest`` state known of it."""
+    """Return whether the store that ``report`` describes is older than ``newest``, the latest state
+    that a peer remembers of that node's store. If so, the store was rolled back or lost."""
     if report.life != newest.life:
         return report.life < newest.life
     if newest.store not in ("", report.store):
@@ -74,16 +76,20 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
     if behind(report, row):
         turn.send(sender, RollbackNotice(row.store, row.life, row.process, row.promised))
         return False
-    now = Known(row.peer, row.joined, report.store, report.life, report.process, report.promised)
+    reported = Known(
+        row.peer, row.joined, report.store, report.life, report.process, report.promised
+    )
     # The peer's count of promises may rise with each heartbeat. Storing it must not stop a node
     # whose disk is full, and which would otherwise write nothing.
-    counts = now == evolve(row, promised=now.promised)
-    if now != row and not (counts and turn.state.disk_short and not turn.state.awake):
-        known_nodes.write(turn, now)
+    only_count_changed = reported == evolve(row, promised=reported.promised)
+    if reported != row and not (
+        only_count_changed and turn.state.disk_short and not turn.state.awake
+    ):
+        known_nodes.write(turn, reported)
     return True
 
 
-def _silent(turn: Turn) -> set[Peer]:
+def _overdue_nodes(turn: Turn) -> set[Peer]:
     """Return the known nodes whose heartbeat is overdue, although they may not count as down
     yet."""
     state = turn.state
@@ -96,16 +102,17 @@ def _silent(turn: Turn) -> set[Peer]:
 
 
 def count_time(turn: Turn) -> None:
-    """Count a heartbeat as one more promise while a rollback of this node could lose writes. Raft's
-    acknowledgements are promises too, but the engine does not see them. While a peer's heartbeat is
-    overdue, the databases of which it is a member have their new writes on two nodes only, and a
-    database with one replica always has them on this node alone. The rising count lets the other
-    nodes notice a rollback of this one."""
+    """Raise this store's count of promises at a heartbeat, if a rollback of this node could now
+    lose writes. The rising count lets the other nodes notice such a rollback.
+
+    Raft's acknowledgements are promises too, but the engine does not see them. While a peer's
+    heartbeat is overdue, the databases of which it is a member have their new writes on two nodes
+    only, and a database with one replica always has them on this node alone."""
     state = turn.state
-    quiet = _silent(turn)
+    overdue = _overdue_nodes(turn)
 
     def exposed(record: Record) -> bool:
-        lacks_one = len(record.joined) > 2 and not quiet.isdisjoint(record.peers)
+        lacks_one = len(record.joined) > 2 and not overdue.isdisjoint(record.peers)
         return lacks_one or (record.only(turn.me) and len(state.known) > 1)
 
     if not state.syncing and any(
@@ -116,7 +123,8 @@ def count_time(turn: Turn) -> None:
 
 
 def await_witnesses(turn: Turn) -> None:
-    """Begin the time after a boot in which the peers can check this store (P71)."""
+    """At boot, hold back the starts of replicas for up to ``WITNESS_WINDOW``, so that the peers can
+    first check whether this node's store was rolled back (P71)."""
     turn.state.witnesses = known_nodes.joined(turn)
     turn.state.absent_witnesses = known_nodes.joined(turn)
     if turn.state.witnesses:
@@ -124,28 +132,31 @@ def await_witnesses(turn: Turn) -> None:
 
 
 def on_witness(turn: Turn, peer: Peer) -> None:
-    """Note that this peer knows no later state of this store."""
+    """Stop waiting for ``peer`` to check this node's store, because it knows no later state of that
+    store."""
     turn.state.witnesses.discard(peer)
     if not turn.state.witnesses:
         turn.cancel("witnesses", "")
 
 
 def on_witnesses_deadline(turn: Turn, _key: str) -> None:
-    """Stop waiting for the peers that have not responded."""
+    """Stop waiting for the peers that have not checked this node's store since the boot, so that
+    replicas can start."""
     turn.state.witnesses.clear()
 
 
 def await_again(turn: Turn, peer: Peer) -> None:
-    """Wait for a peer that was absent, and has just sent a message. That message may wake a
-    database, whose election must not overtake the peer's check of this store (P71)."""
+    """Hold back the starts of replicas again, until a peer that has just sent its first message
+    since the boot has checked this node's store. That message may wake a database, which must not
+    elect a leader on data that was rolled back (P71)."""
     turn.state.witnesses.add(peer)
     turn.after("witnesses", "", limits.WITNESS_WINDOW)
 
 
 def may_start(state: NodeState, record: Record) -> bool:
-    """Return whether a replica may start. It waits until a majority of the nodes, and all other
-    members, have checked this store, because any member may be the only one that has the writes
-    which this node has forgotten (P71)."""
+    """Return whether the check for a rollback of this store allows the database's replica to start.
+    Until the wait times out, a majority of the nodes and all other members must have checked the
+    store, because any member may be the only one with writes that this node has forgotten (P71)."""
     return not state.witnesses or (not state.syncing and state.witnesses.isdisjoint(record.peers))
 
 
@@ -178,15 +189,17 @@ def on_record(turn: Turn, record: Record) -> bool:
     ):
         return False
     because = (
-        f"it has written {replica.record.creation.label} in epoch {version.epoch}, and knows of "
-        f"{replica.epochs.promise.epoch} promised"
+        f"it has written the record of {replica.record.creation.label} in epoch {version.epoch}, "
+        f"but remembers promises only up to epoch {replica.epochs.promise.epoch}"
     )
     halt(turn, because)
     return True
 
 
 def begin_life(turn: Turn, sender: Peer, notice: RollbackNotice) -> None:
-    """Take a new store id, as the successor of the lost store that the notice names (P62)."""
+    """Start over with a new store id and the next life number, because a peer's notice shows that
+    this node had an earlier store, which is lost (P62). The node syncs again, and treats its
+    promises for all databases as lost."""
     state = turn.state
     state.life = notice.life + 1
     state.store = derived(state.entropy, "store", turn.me, state.life)
@@ -196,7 +209,7 @@ def begin_life(turn: Turn, sender: Peer, notice: RollbackNotice) -> None:
     state.whole = False
     state.syncing = True
     turn.write_identity()
-    because = f"{sender} knows store {notice.store} of it, life {notice.life}"
+    because = f"{sender} remembers this node's former store {notice.store} (life {notice.life})"
     turn.decide("store lost", None, because, "P62", store=state.store)
     state.synced.clear()
     state.unjoined.clear()
@@ -217,7 +230,8 @@ def begin_life(turn: Turn, sender: Peer, notice: RollbackNotice) -> None:
 def forget(turn: Turn, replica: Replica) -> None:
     """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
-    # The replica may have run, and the store would have forgotten that too.
+    # The replica may have run since it was sealed or bootstrapped, and a lost store would not show
+    # that.
     gates.distrust_files(replica)
     bootstrap.forbid(turn, replica)
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
@@ -225,27 +239,29 @@ def forget(turn: Turn, replica: Replica) -> None:
 
 
 def rejoined(turn: Turn, replica: Replica) -> None:
-    """Note that this node has rejoined under a newer stamp of the members. It rejects requests with
-    an older stamp, so its lost promises no longer matter (P1, P62)."""
+    """Allow promises for this database again, because this node has joined it anew, under a newer
+    list of members. It rejects requests that name an older list, so its lost promises no longer
+    matter (P1, P62)."""
     if replica.incarnation in turn.state.forgotten:
-        _unmark(turn, replica.incarnation)
+        _clear_forgotten(turn, replica.incarnation)
 
 
 def may_promise(turn: Turn, incarnation: str) -> bool:
-    """Return whether this node may promise for the database. It may not while its earlier promises
-    are lost."""
+    """Return whether this node may promise epochs for the database. It may not from the loss of its
+    store until it has recovered its earlier promises."""
     return incarnation not in turn.state.forgotten
 
 
 def request_lost_promises(turn: Turn, _key: str = "") -> None:
-    """Request the other members' highest promises, until each has responded."""
+    """For each database whose promises this node has lost, request the highest promise of every
+    other member that has not reported it yet. This repeats until all are recovered."""
     state = turn.state
     missing: dict[Peer, list[str]] = {}
     for incarnation in list(state.forgotten):
         replica = state.replicas.get(incarnation)
         if replica is None:
-            _unmark(turn, incarnation)
-        elif not _complete(turn, replica):
+            _clear_forgotten(turn, incarnation)
+        elif not _try_recover_promises(turn, replica):
             for peer in replica.record.peers:
                 if peer != turn.me and peer not in state.forgotten[incarnation]:
                     missing.setdefault(peer, []).append(incarnation)
@@ -278,10 +294,11 @@ def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequ
 
 
 def _reports(replica: Replica) -> bool:
-    """Return whether this member reports its promises. It does not once the generation has ended:
-    the requester may have accepted a successor, and no epoch makes up for forgetting that. The
-    other members then finish the reconfiguration without the requester. With only two members, both
-    have accepted, so the report is sent."""
+    """Return whether this member reports its promises to a member that has lost its own.
+
+    It does not once the generation has ended: the requester may have accepted a successor, and no
+    epoch makes up for forgetting that. The other members then finish the reconfiguration without
+    the requester. With only two members, both have accepted, so the report is sent."""
     return not replica.ended or len(replica.record.joined) == 2
 
 
@@ -296,12 +313,13 @@ def on_lost_promises_response(turn: Turn, sender: Peer, message: LostPromisesRes
             and replica.record.member(sender) is not None
         ):
             turn.state.forgotten[incarnation][sender] = epoch
-            _complete(turn, replica)
+            _try_recover_promises(turn, replica)
 
 
-def _complete(turn: Turn, replica: Replica) -> bool:
-    """Resume promising once every other joined member has reported, and syncing is over. The
-    highest reported epoch is fenced, so a new promise is above all that were ever given (P3)."""
+def _try_recover_promises(turn: Turn, replica: Replica) -> bool:
+    """Allow promises for this database again, if syncing is over and enough members have reported
+    theirs, which usually means all others. Returns whether they are allowed now. The highest
+    reported epoch is fenced, so a new promise is above all that were ever given (P3)."""
     epochs = turn.state.forgotten[replica.incarnation]
     own = replica.record.member(turn.me)
     if turn.state.syncing or own is None:
@@ -318,8 +336,8 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         else replica.record.version.epoch
     )
     if replica.record.only(turn.me):
-        # Nobody can report what a sole member promised to itself. So each life of its store has a
-        # range of epochs of its own, above all that it wrote before.
+        # Nobody can report what a sole member promised to itself. So each of its successive stores
+        # has a range of epochs of its own, above all that the earlier ones used.
         epoch = max(epoch, (turn.state.life - 1) * EPOCHS_OF_A_LIFE)
     if epoch > replica.epochs.promise.epoch:
         promises.fence(turn, replica, epoch)
@@ -329,7 +347,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         f"every other member has reported its own, up to epoch {epoch}",
         "P62",
     )
-    _unmark(turn, replica.incarnation)
+    _clear_forgotten(turn, replica.incarnation)
     return True
 
 
@@ -343,6 +361,6 @@ def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)
 
 
-def _unmark(turn: Turn, incarnation: str) -> None:
+def _clear_forgotten(turn: Turn, incarnation: str) -> None:
     del turn.state.forgotten[incarnation]
     turn.erase(f"forgotten/{incarnation}")

@@ -80,8 +80,8 @@ def on_timer(turn: Turn, key: str) -> None:
 
 
 def _wanted(revocation: Revocation) -> tuple[int, int]:
-    """Return the lowest generation and the lowest reserved generation that confirm the current
-    phase."""
+    """Return the token generation and the reserved generation that a node must at least have stored
+    for its response to confirm the revocation's current phase."""
     new = revocation.generation
     return {"read": (0, 0), "reserve": (0, new), "publish": (new, new)}[revocation.phase]
 
@@ -121,7 +121,7 @@ def has_majority(state: NodeState, revocation: Revocation) -> bool:
 
 
 def awaited(turn: Turn, revocation: Revocation) -> bool:
-    """Return whether a live node has not confirmed the current phase yet."""
+    """Return whether some live node has not confirmed the revocation's current phase yet."""
     return bool(epochs.live(turn, _missing(turn.state, revocation)))
 
 
@@ -138,8 +138,11 @@ def _succeed(turn: Turn, key: str) -> None:
     turn.decide(
         "tokens revoked", None, because, "P24", database=name, generation=revocation.generation
     )
-    later = f"; not reached, and to reject them once they are: {', '.join(missing)}"
-    _end(turn, key, None, f"its tokens are revoked{later if missing else ''}")
+    unreached = (
+        "; these nodes did not respond, and will reject the old tokens once they are reachable: "
+        f"{', '.join(missing)}"
+    )
+    _end(turn, key, None, f"its tokens are revoked{unreached if missing else ''}")
 
 
 def _end(turn: Turn, key: str, problem: Problem | None, detail: str) -> None:

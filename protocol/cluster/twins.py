@@ -24,18 +24,24 @@ from protocol.wire.messages import Heartbeat, Twin
 
 
 def monitor(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) -> None:
-    """Track the peer's last two processes. Broadcast a report if the former one reappears, or the
-    current one names a new twin. ``before`` is the peer's previous heartbeat."""
+    """Check a peer's heartbeat for signs of two processes under its peer id, and broadcast a report
+    if there is one: its previous process sends heartbeats again, or its current one names a new
+    twin. ``before`` is the peer's previous heartbeat."""
     if before is None:
         return
-    goes_on = before.process == beat.process
-    turn.state.peers[sender].former = before.former if goes_on else before.process
-    if (beat.twin not in ("", before.twin)) if goes_on else (beat.process == before.former):
+    if before.process == beat.process:
+        turn.state.peers[sender].former = before.former
+        is_suspicious = beat.twin not in ("", before.twin)
+    else:
+        turn.state.peers[sender].former = before.process
+        is_suspicious = beat.process == before.former
+    if is_suspicious:
         turn.broadcasts.append(Twin(sender, beat.process, beat.twin))
 
 
 def name(turn: Turn, process: str) -> None:
-    """Name another process under this peer id as a twin, so that it stops if it is alive."""
+    """Announce in a heartbeat that ``process`` also runs under this node's peer id. That process
+    stops when it learns of this, if it is alive."""
     turn.state.twin = process
     turn.broadcasts.append(heartbeat(turn))
 

@@ -34,8 +34,9 @@ KEY = "version"
 
 
 def load(turn: Turn, rows: list[ClusterVersion], founds: bool) -> None:
-    """Load the cluster's protocol version at boot. A new cluster begins at the newest version. The
-    driver has already checked the row with :func:`protocol.wire.versions.directory_mismatch`."""
+    """Load the cluster's protocol version at boot. If this node ``founds`` a new cluster, that
+    begins at the newest version. The runtime has already checked the row with
+    :func:`protocol.wire.versions.directory_mismatch`."""
     state = turn.state
     state.versions = own = Versions(state.config.release, *state.config.protocols)
     if rows and upgrades_offline(own, rows[0].active):
@@ -92,9 +93,11 @@ def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
 
 
 def reads(turn: Turn, sender: Peer, message: Message) -> bool:
-    """Return whether to handle a message. A message in a newer format may overtake the heartbeat
-    that announces that format. It proves that the format is active, but this node may store it only
-    if its data directory is prepared for the format."""
+    """Return whether this node may handle the message, given the protocol version of its format.
+
+    A message in a newer format may overtake the heartbeat that announces that format. It proves
+    that the format is active, so this node activates it too. But if its data directory is not
+    prepared for the format, it must ignore the message."""
     own = turn.state.versions
     if codec.as_of(message, own.written) == message:
         return True
@@ -114,22 +117,25 @@ def announced(state: NodeState, peer: Peer) -> Versions | None:
 
 
 def unprepared(state: NodeState) -> list[Peer]:
-    """Return the known nodes that have not announced the version that this one has prepared."""
+    """Return the known nodes that have not announced that they have prepared the protocol version
+    which this node has prepared."""
     wanted = state.versions.prepared
     return [peer for peer in state.known if (announced(state, peer) or UNKNOWN).prepared < wanted]
 
 
 def inactive(state: NodeState) -> list[Peer]:
-    """Return the nodes that have not prepared this node's version. If all have, return the nodes
-    that have not announced that they use it."""
+    """Return the nodes for which an upgrade still waits. Those are the nodes that have not prepared
+    this node's protocol version or, once all have, those that have not announced that they use
+    it."""
     wanted = state.versions.prepared
     behind = [peer for peer in state.known if (announced(state, peer) or UNKNOWN).active < wanted]
     return unprepared(state) or behind
 
 
 def activate(turn: Turn) -> None:
-    """Run the second phase if all nodes have prepared the version. A node whose store is not whole
-    waits, because it may not know all nodes yet (P61)."""
+    """Begin to use the prepared protocol version if all nodes have prepared it, or most of them
+    after an offline upgrade. A node that has never completed a sync waits, because it may not know
+    all nodes yet (P61)."""
     state = turn.state
     own = state.versions
     if own.active == own.prepared or not state.whole:
@@ -143,13 +149,15 @@ def activate(turn: Turn) -> None:
 
 
 def possible(state: NodeState) -> int:
-    """Return the newest version that all known nodes speak, as far as they have announced."""
+    """Return the newest protocol version that all known nodes support, or 0 if some node has not
+    announced its versions."""
     return min((announced(state, peer) or Versions(newest=0)).newest for peer in state.known)
 
 
 def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
-    """Begin the first phase for an operator. The phase cannot be undone, so the order is rejected
-    unless the second phase can follow at once. ``down`` lists the known nodes that are not live."""
+    """Finalize an upgrade for an operator, by preparing the newest protocol version that all nodes
+    support. That cannot be undone, so the order is rejected unless the version can be activated at
+    once. ``down`` lists the known nodes that are not live."""
     state = turn.state
     if down or state.syncing:
         detail = (
@@ -160,8 +168,8 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
         turn.answer(request, "rejected", detail)
         return
     target = possible(state)
-    all_of = {peer: announced(state, peer) or UNKNOWN for peer in state.known}
-    latest = max(all_of.values(), key=lambda release: release.newest)
+    versions_by_node = {peer: announced(state, peer) or UNKNOWN for peer in state.known}
+    latest = max(versions_by_node.values(), key=lambda release: release.newest)
     if target > state.versions.active:
         raise_to(turn, target, 0, "an operator finalizes the upgrade")
         activate(turn)
@@ -169,7 +177,7 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
     elif latest.newest > target:
         behind = ", ".join(
             f"{peer} ({release.release})"
-            for peer, release in all_of.items()
+            for peer, release in versions_by_node.items()
             if release.newest == target
         )
         detail = f"install Torpor {latest.release} on these nodes first: {behind}"

@@ -5,4 +5,5 @@
 - ``offers`` is each node's part: it promises the name, offers a place, and fetches the origin.
 - ``coordinator`` collects the promises, chooses the members, and publishes the first record.
 
-From then on it is a database like any other. :mod:`protocol.local.bootstrap` starts its group."""
+Once the first record is published, :mod:`protocol.local.bootstrap` starts the database's Raft
+group."""

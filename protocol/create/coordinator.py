@@ -1,10 +1,14 @@
 """The coordinator's side of a creation: one round of Paxos on the name, among all known nodes.
 
-Every node responds *known*, *denied* or *unsure*, and a denial is a durable promise of the name
-(P10). The creation is final once a majority has stored it (P11), and its record is published then.
+A node responds *known* if it has a database of that name, *unsure* if it is syncing, and otherwise
+*denied*. So a *denial* is a vote for the creation: the node denies that the name exists, and
+durably promises it to this attempt (P10). To *mint* a creation is to propose one with a new
+incarnation, instead of finishing one that an earlier attempt has stored.
+
+The creation is final once a majority has stored it (P11), and its record is published then.
 Nothing aborts it, because a stored creation can always be finished: a majority of its members has
-fetched the origin before (H6), and each bootstraps by itself (P12). Each creation has its own
-incarnation (P14).
+already fetched its *origin*, the initial contents (H6), and each bootstraps by itself (P12). Each
+creation has its own incarnation (P14).
 
 Nodes may join meanwhile, so the coordinator may know too few. Each response therefore lists the
 nodes that its sender knows, and the coordinator adds them to the round before the response counts.
@@ -48,8 +52,8 @@ from protocol.wire.records import (
 
 
 def on_order(turn: Turn, order: CreateFrom) -> None:
-    """Begin a creation that an operator has ordered. This node coordinates it, so only this node
-    knows the origin until the members are chosen."""
+    """Begin a creation that an operator has ordered. This node coordinates it itself, because no
+    other node knows the database's initial contents until the members are chosen."""
     state = turn.state
     name = f"{order.app}/{order.name}"
     try:
@@ -97,13 +101,15 @@ def resume(turn: Turn, app: str, name: str) -> None:
 
 
 def _own_attempt(turn: Turn, internal: str) -> Attempt:
-    """Return an attempt of this node that outbids the one to which it has promised the name."""
-    held = turn.state.names.get(internal)
-    return Attempt(held.attempt.n + 1 if held else 1, turn.me)
+    """Return a new attempt with this node as its coordinator, numbered above any attempt to which
+    this node has promised the name."""
+    promise = turn.state.names.get(internal)
+    return Attempt(promise.attempt.n + 1 if promise else 1, turn.me)
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """If this node is the coordinator, begin a creation, or add the sender to the running one."""
+    """If the request names this node as the coordinator, begin the creation, or add the sender to
+    the requesters of the one that is running."""
     if message.attempt.coordinator == turn.me:
         _under_way(turn, message).requesters.add(sender)
 
@@ -125,18 +131,19 @@ def _under_way(turn: Turn, message: CreateRequest | CreateResponse) -> CreationR
 
 
 def _unused(turn: Turn, internal: str, attempt: Attempt) -> Attempt:
-    """The attempt itself, or the next one if this node may have used it, even with a lost store.
+    """Return ``attempt``, or a higher one if this node may already have proposed a creation under
+    it.
 
-    One attempt mints at most one creation. The coordinator promises the name to its attempt before
-    it mints, and relearns that promise when it syncs (P61). So any such attempt may have been
-    used."""
-    held = turn.state.names.get(internal)
-    if held is None or held.attempt < attempt or held.attempt.coordinator != turn.me:
+    One attempt may propose at most one creation. The coordinator promises the name to its attempt
+    before it proposes, and even after the loss of its store it relearns that promise when it syncs
+    (P61). So any attempt of its own to which the name is promised may have been used."""
+    promise = turn.state.names.get(internal)
+    if promise is None or promise.attempt < attempt or promise.attempt.coordinator != turn.me:
         return attempt
     if turn.state.living(internal):
         # The name exists, so this node's own response ends the creation at once.
         return attempt
-    return Attempt(held.attempt.n + 1, turn.me)
+    return Attempt(promise.attempt.n + 1, turn.me)
 
 
 def _request(work: CreationRound) -> CreateRequest:
@@ -155,11 +162,11 @@ def _begin(turn: Turn, work: CreationRound) -> None:
 
 def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     internal = DatabaseName.internal_of(message.app, message.name)
-    held = turn.state.names.get(internal)
+    promise = turn.state.names.get(internal)
     work = turn.state.creations.get(internal)
-    early = held is None or held.attempt < message.attempt
-    early = early and (work is None or work.attempt < message.attempt)
-    if early and not turn.state.living(internal) and not turn.state.syncing:
+    is_new_attempt = promise is None or promise.attempt < message.attempt
+    is_new_attempt = is_new_attempt and (work is None or work.attempt < message.attempt)
+    if is_new_attempt and not turn.state.living(internal) and not turn.state.syncing:
         # The response has overtaken the request, or the request was lost.
         turn.send(turn.me, _request(_under_way(turn, message)))
     work = turn.state.creations.get(internal)
@@ -203,14 +210,15 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
 
 def _learn(turn: Turn, record: Record) -> Record:
     """Merge the record that a response contains, because this node may be a member that has missed
-    it."""
+    it. Returns the merged record."""
     turn.learn(record)
     known = turn.state.records.get(record.incarnation)
     return record if known is None else join(known, record)
 
 
 def _exists(turn: Turn, work: CreationRound, record: Record) -> None:
-    """The name exists already: create nothing, and send its record to all requesters (P10)."""
+    """End the round because the name already has a database, and send its record to all requesters
+    (P10)."""
     _end_with(turn, work, record)
     for requester in sorted(work.requesters):
         turn.send(requester, RecordUpdate(record))
@@ -247,8 +255,9 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
 
 
 def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
-    """A higher attempt holds the name, but its coordinator may be down. The requesters get its
-    number, so that they can outbid it.
+    """Handle the report of node ``to`` that it has promised the name to the attempt number
+    ``higher``. The requesters get that number, so that they can outbid it if its coordinator is
+    down.
 
     An operator's creation outbids it a few times, and then gives up. But if it has proposed an
     incarnation, the other coordinator may finish that, so it waits for the record."""
@@ -268,7 +277,8 @@ def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
 
 
 def _denials(turn: Turn, work: CreationRound) -> dict[Peer, CreateResponse]:
-    """Return the denials that count, by their sender."""
+    """Return, by sender, the responses that know no such name and have promised it to this attempt.
+    Those of retired nodes and of lost stores are left out."""
     answers = work.answers
     return {
         peer: answers[peer]
@@ -287,9 +297,9 @@ def _members(
 def _with_absent(
     turn: Turn, work: CreationRound, members: tuple[Member, ...]
 ) -> tuple[Member, ...]:
-    """Fill the list with members that have no data yet, if a majority has made offers. The added
-    members are nodes that did not respond, are unhealthy or are being decommissioned. They join
-    later, or are replaced (R44)."""
+    """Return ``members``, filled up to the replication factor with nodes that made no offer,
+    provided that a majority of the members did make one. The added nodes did not respond, are
+    unhealthy or are being decommissioned. They join later, or are replaced (R44)."""
     missing = work.replication_factor - len(members)
     if len(members) < max(2, majority(work.replication_factor)):
         return members
@@ -310,8 +320,8 @@ def on_offers_deadline(turn: Turn, internal: str) -> None:
 
 
 def _close(turn: Turn, work: CreationRound) -> None:
-    """Stop collecting offers. Then resume a creation that was stored earlier, or mint a new one
-    (P11)."""
+    """Stop collecting offers. Then finish a creation that an earlier attempt has stored, or propose
+    a new one (P11). With too few promises or offers, the attempt is retried or fails."""
     turn.cancel("offers", work.internal)
     denials = _denials(turn, work)
     members = _members(turn, denials, work)
@@ -320,8 +330,7 @@ def _close(turn: Turn, work: CreationRound) -> None:
     if len(denials) < needed:
         detail = (
             f"only {len(denials)} of {known} nodes responded in time, and creating a database "
-            "needs "
-            f"{needed}: retry, and if it lasts, see torpor status"
+            f"needs {needed}: retry, and if it lasts, see torpor status"
         )
         _wait_or_fail(turn, work, "insufficient-nodes", detail)
         return
@@ -340,7 +349,8 @@ def _close(turn: Turn, work: CreationRound) -> None:
             database=work.internal,
         )
     elif not _may_mint(work):
-        # The requester of a write that has joined this round retries after this error.
+        # A lookup began this round, so it may not create anything. If the request of a write has
+        # joined the round, its node retries after this error.
         _fail(turn, work, "busy", "no earlier creation was left to finish: retry")
         return
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
@@ -377,7 +387,8 @@ def _may_mint(work: CreationRound) -> bool:
 
 
 def on_fetch_timer(turn: Turn, internal: str) -> None:
-    """Request the members to fetch the origin, as long as a majority of them may succeed (H6)."""
+    """Request the chosen members to fetch the new database's initial contents, and repeat that for
+    those that have not responded. The creation fails once a majority can no longer succeed (H6)."""
     work = turn.state.creations[internal]
     assert work.creation is not None
     assert work.order is not None
@@ -422,7 +433,7 @@ def _store(turn: Turn, work: CreationRound) -> None:
 
 
 def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """Handle an attempt that has too few denials or offers. Nodes that responded *unsure* are
+    """Handle an attempt that has too few promises or offers. Nodes that responded *unsure* are
     syncing and may soon be done, so the attempt is retried. Without such nodes no further response
     can come, and the creation fails."""
     unsure = tuple(
@@ -434,7 +445,7 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
     turn.decide(
         "creation waits",
         None,
-        f"{', '.join(unsure)} still sync: {detail}",
+        f"some nodes are still syncing ({', '.join(unsure)}): {detail}",
         "P10",
         database=work.internal,
     )
@@ -444,13 +455,14 @@ def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str
 
 
 def on_retry(turn: Turn, internal: str) -> None:
-    """Begin a new attempt, unless the name exists by now or is promised to a higher one."""
+    """Begin a new attempt to create the name, unless the name exists by now, or has been promised
+    to a higher attempt."""
     work = turn.state.creations[internal]
-    held = turn.state.names.get(internal)
+    promise = turn.state.names.get(internal)
     if living := turn.state.living(internal):
         _exists(turn, work, directory.chosen(turn.state, internal) or living[0])
-    elif held is not None and held.attempt > work.attempt:
-        _superseded(turn, work, held.attempt.coordinator, held.attempt.n)
+    elif promise is not None and promise.attempt > work.attempt:
+        _superseded(turn, work, promise.attempt.coordinator, promise.attempt.n)
     else:
         _next_attempt(turn, work)
 
@@ -460,9 +472,9 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
     members have fetched the origin meanwhile."""
     order, work.order = work.order, None
     endings.end_creation(turn, work)
-    held = turn.state.names.get(work.internal)
-    attempt = Attempt(max(work.attempt.n, held.attempt.n if held else 0, above) + 1, turn.me)
-    again = CreationRound(
+    promise = turn.state.names.get(work.internal)
+    attempt = Attempt(max(work.attempt.n, promise.attempt.n if promise else 0, above) + 1, turn.me)
+    new_round = CreationRound(
         work.app,
         work.name,
         work.internal,
@@ -471,13 +483,13 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
         turn.now if work.fetched else work.begun,
         may_mint=work.may_mint,
     )
-    again.order = order
-    again.minted = work.minted
-    again.tries = work.tries
-    again.requesters = work.requesters
-    again.short = work.short
-    _begin(turn, again)
-    turn.broadcast(_request(again))
+    new_round.order = order
+    new_round.minted = work.minted
+    new_round.tries = work.tries
+    new_round.requesters = work.requesters
+    new_round.short = work.short
+    _begin(turn, new_round)
+    turn.broadcast(_request(new_round))
 
 
 def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creation:
@@ -537,7 +549,7 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
     elif work.short is not None and work.creation is None:
         _fail(turn, work, *work.short)
     else:
-        _fail(turn, work, "create-timeout", f"{work.phase} was not finished in time")
+        _fail(turn, work, "create-timeout", f"the creation timed out in its {work.phase} phase")
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:

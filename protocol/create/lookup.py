@@ -23,15 +23,16 @@ from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
 
 
 def on_describe(turn: Turn, query: DescribeDatabase) -> None:
-    """Describe a database to a gateway worker. A syncing node may have missed a revocation or a
-    drop, so it describes nothing (P24)."""
+    """Send a gateway worker the incarnation, phase and token generation of a database, with which
+    it checks tokens. A syncing node responds with an error, because it may have missed a revocation
+    or a drop (P24)."""
     state = turn.state
     try:
         internal = DatabaseName.internal_of(query.app, query.name)
         dropped = query.incarnation != "" and directory.dropped(state, query.incarnation)
     except ValueError as error:
         # InvalidName is a ValueError too.
-        turn.answer(query.request, "bad-request", f"no name and id of a database: {error}")
+        turn.answer(query.request, "bad-request", f"invalid database name or id: {error}")
         return
     if dropped:
         turn.act(Described(query.request, query.incarnation, None))
@@ -57,8 +58,8 @@ def may_be_behind(state: NodeState) -> bool:
 
 
 def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) -> None:
-    """Begin a lookup at the other nodes. A client that creates nothing has named a database that
-    this node does not know."""
+    """Ask the other nodes whether a database exists that this node does not know. This is done for
+    a request that must not create the database."""
     state = turn.state
     if sum(inquiry.app == query.app for inquiry in state.inquiries.values()) >= limits.INQUIRIES:
         turn.answer(
@@ -77,13 +78,14 @@ def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) 
 
 
 def on_timer(turn: Turn, token: str) -> None:
-    """Repeat the lookup's request, or give up. A syncing node only waits, because it may not know
-    yet how many nodes exist (P61)."""
+    """Send the lookup's request to the nodes that have not ruled the name out, or fail the lookup
+    if it has timed out or too few nodes are live. A syncing node only waits, because it may not
+    know yet how many nodes exist (P61)."""
     state = turn.state
     inquiry = turn.state.inquiries[token]
-    few = len(epochs.live(turn, state.known)) < majority(len(state.known))
+    too_few_live = len(epochs.live(turn, state.known)) < majority(len(state.known))
     waited = turn.now - inquiry.begun
-    if waited >= limits.REQUEST_DEADLINE or (few and not state.syncing):
+    if waited >= limits.REQUEST_DEADLINE or (too_few_live and not state.syncing):
         detail = (
             f"this node knows no database {inquiry.name!r}, but reaches too few nodes to be sure: "
             "retry"
@@ -105,16 +107,16 @@ def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
     for record in living:
         turn.send(sender, RecordUpdate(record))
     if not living and not state.syncing:
-        held = state.names.get(message.internal)
-        creation = None if held is None else held.creation
+        promise = state.names.get(message.internal)
+        creation = None if promise is None else promise.creation
         sure = creation is None or directory.dropped(state, creation.incarnation)
         turn.send(sender, LookupMiss(message.token, sure))
 
 
 def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
-    """Count a node that has no record of the name. The name has no database once a majority is sure
-    of that, or all nodes have responded. The latter is enough because a stored creation of which no
-    node has a record has never begun."""
+    """Count a node that has no record of the name. The name has no database once all nodes have
+    said so, or a majority that has not stored a pending creation of it either. All nodes are enough
+    because a database of which no node has a record has never served."""
     inquiry = turn.state.inquiries.get(message.token)
     known = turn.state.known
     if inquiry is None:

@@ -1,9 +1,10 @@
 """Every node's part in a creation: the node responds to the coordinator, and gets a replica if it
 is chosen.
 
-A denial (P10) and a stored creation (P11) are durable before the response is sent. An offer holds a
-slot of ``max_databases`` until the record arrives, the creation fails, or the lease times out. A
-late offer does not count in a later attempt, and no offer is made for a database that exists."""
+The promise of a name (P10) and a stored creation (P11) are durable before the response is sent. An
+offer holds a slot of ``max_databases`` until the record arrives, the creation fails, or it times
+out. That reservation is called a *lease* here. A late offer does not count in a later attempt, and
+no offer is made for a database that exists."""
 
 from __future__ import annotations
 
@@ -38,9 +39,10 @@ from protocol.wire.rows import EpochPromise, NamePromise
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """Respond to the coordinator with one of four stances (P10). The name is *known*; or it is
-    *denied*, with an offer or an error; or this node is *unsure* because it is syncing; or the
-    attempt is *superseded* by a higher one."""
+    """Respond to the coordinator of a creation (P10). The stance is *known* if the name has a
+    database here, *unsure* if this node is syncing, and *superseded* if it has promised the name to
+    a higher attempt. Otherwise it is *denied*: this node promises the name to the attempt, and
+    offers to be a member, or says why it cannot."""
     state = turn.state
     internal = DatabaseName.internal_of(message.app, message.name)
     answer = CreateResponse(
@@ -68,11 +70,11 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if state.syncing:
         turn.send(to, evolve(answer, stance="unsure"))
         return
-    held = state.names.get(internal)
-    if held is not None and held.attempt > message.attempt:
-        turn.send(to, evolve(answer, stance="superseded", higher=held.attempt.n))
+    promise = state.names.get(internal)
+    if promise is not None and promise.attempt > message.attempt:
+        turn.send(to, evolve(answer, stance="superseded", higher=promise.attempt.n))
         return
-    creation, stored = (held.creation, held.stored) if held is not None else (None, None)
+    creation, stored = (promise.creation, promise.stored) if promise is not None else (None, None)
     answer = evolve(answer, stance="denied", creation=creation, stored=stored)
     if lease := state.leases.get(internal):
         if lease.attempt == message.attempt:
@@ -80,7 +82,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
             turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
             return
         _end_lease(turn, lease, "a newer attempt has begun")
-    if held is None or held.attempt != message.attempt:
+    if promise is None or promise.attempt != message.attempt:
         turn.write_name(NamePromise(internal, message.attempt, creation, stored))
     if condition := health.condition(turn, turn.me, message.replication_factor):
         turn.send(to, evolve(answer, error=condition.reason))
@@ -130,8 +132,9 @@ def _forget_lease(turn: Turn, lease: Lease) -> None:
 
 
 def on_fetch(turn: Turn, sender: Peer, message: FetchOrigin) -> None:
-    """Fetch the origin of a creation that may never be stored. Only the store that made the offer
-    responds, because only that one will bootstrap (H6)."""
+    """Fetch the initial contents of a new database for which this node was chosen, before the
+    creation is final. The request is ignored if another store of this node made the offer, because
+    only that store may bootstrap the replica (H6)."""
     record = initial_record(message.creation)
     state = turn.state
     if not bootstrap.invited(turn, record) or record.incarnation in state.fetching:
@@ -156,12 +159,13 @@ def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
     if state.syncing:
         return
     if other := coordinator.living_other(turn, creation):
-        # The name exists here. The coordinator objects if it knows of a drop (P10).
+        # Another database has this name here. If the coordinator knows that it was dropped, it
+        # responds with that drop (P10).
         turn.send(sender, RecordUpdate(other))
         return
     stored = creation.dot not in state.context and _store(turn, creation, message.attempt)
-    held = state.names.get(creation.internal)
-    higher = held.attempt.n if held is not None and not stored else 0
+    promise = state.names.get(creation.internal)
+    higher = promise.attempt.n if promise is not None and not stored else 0
     known = known_nodes.counted(turn)
     turn.send(
         sender,
@@ -172,11 +176,11 @@ def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
 def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
     """Store a creation durably (P11). Returns False if a higher attempt or another creation has the
     name."""
-    held = turn.state.names.get(creation.internal)
-    if held is not None and held.attempt > attempt:
+    promise = turn.state.names.get(creation.internal)
+    if promise is not None and promise.attempt > attempt:
         return False
-    if held is not None and held.creation is not None and held.stored == attempt:
-        return held.creation == creation
+    if promise is not None and promise.creation is not None and promise.stored == attempt:
+        return promise.creation == creation
     turn.write_name(NamePromise(creation.internal, attempt, creation, attempt))
     return True
 
@@ -190,24 +194,24 @@ def on_record(turn: Turn, record: Record) -> None:
     # Until this node has synced, its store may be one that was restored from a backup, and has
     # bootstrapped the database before.
     chosen = chosen and not state.syncing and record.phase != "quarantined"
-    kept = None
+    used_lease = None
     if lease := state.leases.get(record.creation.internal):
         if chosen and lease.answer.offer == own and record.phase == "active":
-            _forget_lease(turn, kept := lease)
+            _forget_lease(turn, used_lease := lease)
         else:
             _end_lease(turn, lease, "the database is created")
     if not chosen or own is None:
         return
     promise = EpochPromise(record.incarnation, record.version.epoch, promises.NOBODY)
-    first = "creating" if record.phase == "active" else "hibernating"
-    replica = Replica(record, first, EpochState(promise))
+    first_state = "creating" if record.phase == "active" else "hibernating"
+    replica = Replica(record, first_state, EpochState(promise))
     state.add_replica(replica)
     turn.write(f"promise/{record.incarnation}", promise)
     process.store(turn, replica)
     bootstrap.allow(turn, replica)
     if record.phase == "active":
         process.note_request(replica)
-        process.note_creation(replica, kept.begun if kept else turn.now)
+        process.note_creation(replica, used_lease.begun if used_lease else turn.now)
         process.begin(turn, replica)
         Subject(turn, replica).set_deadlines()
     else:
@@ -221,7 +225,8 @@ def on_synced(turn: Turn) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
-    """End the offers for this creation, and answer the clients that wait."""
+    """Release the slot that this node has reserved for a creation that has failed, and pass the
+    failure on to the clients that wait for it."""
     internal = DatabaseName.internal_of(message.app, message.name)
     lease = turn.state.leases.get(internal)
     if lease is not None and lease.attempt <= message.attempt:
@@ -235,8 +240,8 @@ def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
 
 
 def on_dropped(turn: Turn, _sender: Peer, message: Dropped) -> None:
-    """Drop an incarnation and its local replica. From now on the incarnation counts as seen but
-    absent (P20)."""
+    """Delete the record of a dropped database, and this node's replica of it. The node remembers
+    that it has seen the incarnation, so no late message brings it back (P20)."""
     directory.drop(turn, message.incarnation)
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:

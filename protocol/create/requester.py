@@ -46,9 +46,10 @@ def shortage(turn: Turn, app: str, internal: str) -> tuple[Shortage, str] | None
 
 
 def needs_slot(state: NodeState, internal: str) -> bool:
-    """Return whether this node needs a free slot before it requests the creation. It does if the
-    creation needs every node, and this node has made no offer for it yet. Without a slot it sends
-    no request, because each node would have to keep its promise of the name for good."""
+    """Return whether this node needs a free slot of ``max_databases`` before it requests the
+    creation. It does if every node has to be a member, and this one has made no offer yet. A
+    request without a slot would fail, and still make each node store a promise of the name for
+    good."""
     return not (
         len(state.known) > state.config.replication_factor
         or internal in state.leases
@@ -58,7 +59,8 @@ def needs_slot(state: NodeState, internal: str) -> bool:
 
 
 def end_wait(turn: Turn, internal: str) -> Pending | None:
-    """Stop waiting for this name. The caller must answer the returned clients."""
+    """Stop waiting for the creation of this name. Returns the pending creation, whose waiting
+    requests the caller must answer, or None if there is none."""
     turn.cancel("request", internal)
     turn.cancel("attempt", internal)
     room.poll_now(turn)
@@ -99,17 +101,18 @@ def _request(turn: Turn, pending: Pending) -> CreateRequest:
 def _attempt(turn: Turn, pending: Pending) -> None:
     """Broadcast the request. Each further attempt names the next candidate as coordinator."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
-    held = turn.state.names.get(internal)
+    promise = turn.state.names.get(internal)
     ranked = epochs.candidates(turn, turn.state.known)
     later = [peer for peer in ranked if peer > pending.attempt.coordinator]
-    n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
+    n = max(pending.attempt.n, promise.attempt.n if promise else 0) + 1
     pending.attempt = Attempt(n, (later or ranked)[0])
     turn.timeout("attempt", internal, limits.COORDINATOR_TIMEOUT)
     turn.broadcast(_request(turn, pending))
 
 
 def on_attempt_deadline(turn: Turn, internal: str) -> None:
-    """Keep waiting if the creation is coordinated here. Otherwise try another coordinator."""
+    """Handle an attempt to create a database that has brought no record in time. Keep waiting if
+    this node coordinates the creation, and otherwise try the next coordinator."""
     pending = turn.state.pending[internal]
     if internal in turn.state.creations:
         turn.timeout("attempt", internal, limits.COORDINATOR_TIMEOUT)
@@ -129,8 +132,8 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
 
 
 def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
-    """Reject the clients of a failed creation. If other nodes only lacked a slot or CPU time, its
-    clients keep waiting."""
+    """Answer the clients of a failed creation with its error. If the cause was only that nodes
+    lacked a slot or CPU time, queue the clients for a retry instead."""
     if problem in ("max-databases", "busy"):
         room.wait(
             turn, pending.app, pending.name, pending.waiters, (problem, detail), back_off=True
@@ -141,7 +144,8 @@ def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
 
 
 def on_superseded(turn: Turn, _sender: Peer, message: CreateSuperseded) -> None:
-    """Remember the higher attempt, so that this node's next one outbids it."""
+    """Remember the number of the attempt that has superseded this node's request for a creation, so
+    that its next attempt gets a higher one."""
     pending = turn.state.pending.get(DatabaseName.internal_of(message.app, message.name))
     if pending is not None and pending.attempt.n < message.higher:
         pending.attempt = Attempt(message.higher, pending.attempt.coordinator)

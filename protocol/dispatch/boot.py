@@ -1,6 +1,7 @@
 """Rebuilds a node's state from its stored rows, and resumes its replicas.
 
-Votes have died with the process that cast them (P32), and each start fences an epoch (P41)."""
+A replica resumes with no vote for a hibernation, because votes are not stored (P32). Before its
+rqlited starts again, it fences an epoch, as it does before any start (P41)."""
 
 from __future__ import annotations
 
@@ -103,19 +104,20 @@ def on_boot(turn: Turn, boot: Boot) -> None:
 
 
 def _see_records(turn: Turn) -> None:
-    """Complete the causal context, whose rows lack the dots of some records if the last process
-    ended while it was syncing (P20)."""
+    """Add the creation of each stored record to the causal context. The context's rows may lack
+    some of them if the node's last process ended while it was syncing (P20)."""
     state = turn.state
     for dot in sorted(dot for dot in state.dots if dot not in state.context):
         turn.see(dot)
 
 
-def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
-    """Load the store's identity, or create a new one. If the stored row names another peer, the
-    data directory was copied from that peer."""
+def _load_identity(turn: Turn, identities: list[Identity], founds: bool) -> None:
+    """Load the store's identity, or create a new one if the store has none. It also gets a new one
+    if the stored row names another peer, because the data directory was then copied from that peer.
+    ``founds`` says that this node founds the cluster."""
     state = turn.state
-    if found and found[0].peer == turn.me:
-        own = found[0]
+    if identities and identities[0].peer == turn.me:
+        own = identities[0]
         state.store = own.store
         state.created = own.created
         state.life = own.life
@@ -130,6 +132,8 @@ def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
 
 
 def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) -> None:
+    """Rebuild this node's replicas from the stored rows, and resume each. Remove the rows and
+    directories of replicas that it no longer has."""
     promises = {row.incarnation: row for row in loaded.get(EpochPromise, [])}
     directories = {row.incarnation: row for row in loaded.get(ReplicaDirectory, [])}
     joining = {row.incarnation: row.join for row in loaded.get(Joining, [])}
@@ -140,7 +144,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
     )
     counts = {"active": 0, "hibernating": 0, "quarantined": 0, "dropped": 0}
-    found: list[Replica] = []
+    replicas: list[Replica] = []
     for record in records:
         member = record.member(turn.me)
         promise = promises.get(record.incarnation)
@@ -175,12 +179,13 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         if resting:
             hibernation.begin(turn, replica, "assume", record.version.epoch)
         turn.state.add_replica(replica)
-        found.append(replica)
+        replicas.append(replica)
     archive.resume(turn, loaded.get(UploadReceipt, []))
-    for replica in found:
+    for replica in replicas:
         _resume_one(turn, replica)
         origin.link(turn, replica)
-        # The store does not say what an epoch was promised for, so it may have been a drop.
+        # The store does not say for which operation an epoch was promised, so assume that it may
+        # have been a drop.
         dropping.note_promise(turn, replica)
     for incarnation, stored in directories.items():
         counts["dropped"] += 1

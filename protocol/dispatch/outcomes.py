@@ -1,6 +1,6 @@
-"""Dispatches the outcome of each effect to the phase that it concerns.
+"""Dispatches the outcome of each effect to the operation that waits for it.
 
-An outcome names its effect's run or token. One of an older run is ignored."""
+Each outcome names the run of rqlited that it is about. The outcome of an earlier run is ignored."""
 
 from __future__ import annotations
 
@@ -31,6 +31,8 @@ def _current(
     turn: Turn,
     outcome: ProcessReady | ProcessExited | Probed | Snapshotted | ContentsRead | VotersRemoved,
 ) -> Replica | None:
+    """Return the replica that an outcome is about, or None if the outcome is stale because that run
+    of its rqlited has ended."""
     replica = turn.state.replicas.get(outcome.incarnation)
     # The replica has no process, so the run that the outcome names has exited.
     if replica is None or replica.process.state in ("none", "requesting"):
@@ -99,7 +101,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             join.on_sample(turn, replica, probed, applied_before)
         case "rebuild" | "replace":
             change.on_probe(turn, replica, probed)
-            # This probe may have replaced an idle probe, so it also counts as an idle sample.
+            # Only the result of the latest probe is handled, so this one may have displaced the
+            # probe of an idle check. It therefore serves as an idle check too.
             if replica.serving and not replica.closing:
                 voting.on_idle_sample(turn, replica, probed)
         case "serve":
@@ -119,10 +122,10 @@ def on_snapshotted(turn: Turn, taken: Snapshotted) -> None:
         stopping.on_snapshot(turn, replica, taken)
 
 
-def on_contents(turn: Turn, read: ContentsRead) -> None:
-    replica = _current(turn, read)
+def on_contents(turn: Turn, contents: ContentsRead) -> None:
+    replica = _current(turn, contents)
     if replica is not None:
-        seal.on_contents(turn, replica, read)
+        seal.on_contents(turn, replica, contents)
 
 
 def on_removed(turn: Turn, removed: VotersRemoved) -> None:
@@ -148,7 +151,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         bootstrap.on_origin_missing(turn, replica)
     if replica.leads:
         election.step_aside(turn, replica)
-    # The process may have taken part in a write, even if it was never ready.
+    # The sealed file may no longer be read, because the process may have taken part in a write,
+    # even if it was never ready.
     sealed.revoke(turn, replica)
     process.fire(turn, replica, "exited")
     replica.process.voters = ()
@@ -180,8 +184,9 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
 
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
-    """Restart a crashed rqlited at once. If it keeps dying soon after its start, back off as after
-    a failed start."""
+    """Restart an rqlited that has crashed after serving for ``lived`` µs. That happens at once,
+    unless it keeps dying soon after its start, in which case there is a backoff as after a failed
+    start."""
     turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}")
     replica.process.failures = (
         replica.process.failures + 1 if lived < limits.MIN_HEALTHY_UPTIME else 1

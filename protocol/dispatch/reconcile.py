@@ -1,9 +1,11 @@
 """Brings the local replica in line with a record or another member's status.
 
-- A record learnt by anti-entropy starts and stops replicas just as a direct message would.
-- A member that is behind catches up from another one's status (P4).
-- A member that learns of a sleep without having voted drains and stops. One that sleeps starts if
-  another runs in a newer epoch. One that runs without a quorum sends a wake intent (P33)."""
+- A record that arrives in a sync of the directory starts and stops replicas just as one does that
+  its writer has broadcast.
+- A member that has missed a record or a wake learns of it from another member's status (P4).
+- A member that learns of a hibernation for which it has not voted waits for its queries to end, and
+  stops. A hibernating member starts if another member runs in a newer epoch. A member that runs
+  without a quorum sends a wake intent (P33)."""
 
 from __future__ import annotations
 
@@ -63,7 +65,8 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
             # The sender's record is older than this node's, so send it the newer one (P4).
             replica_status.send(turn, sender, record.incarnation)
         dropping.follow(turn, replica)
-        # Follow the fence again, in case the previous call has aborted a drop.
+        # If `dropping.follow` has aborted a drop, the replica may only now be able to enter its
+        # next generation.
         fence.follow(turn, replica)
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
@@ -81,7 +84,9 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
 
 
 def _follow(turn: Turn, replica: Replica, before: Record) -> None:
-    """Do what the record now says, unless this member has promised a newer epoch."""
+    """Start, stop or quarantine the replica to match the phase in its new record. A member that has
+    promised a newer epoch than the record's does not follow a hibernation. ``before`` is the
+    previous record."""
     record = replica.record
     if record.phase == "quarantined":
         requests.retry(turn, record, quarantine.enter(turn, replica))
@@ -95,8 +100,8 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
         if replica.sleep.resting and record.version.epoch > replica.stopping:
             hibernation.end_rest(turn, replica)
     elif record.phase == "hibernating" and replica.starting:
-        # A record of the very sleep that this wake is ending is no news, and the wake may be unable
-        # to finish without this member.
+        # If the record only repeats the hibernation that this wake is ending, a member that could
+        # start keeps trying, because the wake may be unable to finish without it.
         needed = before.version == record.version and join.may_start(turn, replica)
         useless = (replica.needs_copy and not needed) or replica.membership.lost == "unhealthy"
         behind = useless or Subject(turn, replica).nothing_newer_promised
@@ -147,9 +152,10 @@ def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -
 
 
 def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
-    """Learn another member's record and status. If one of the two members sleeps and the other
-    runs, the member that is behind follows. This handler never responds with a status, because two
-    members would then exchange statuses for ever."""
+    """Merge the record in another member's status, and compare its state with this replica's. If
+    one of the two hibernates and the other runs, the one that has missed the change follows the
+    other. This handler never responds with a status, because two members would then exchange
+    statuses for ever."""
     if message.record is not None:
         turn.learn(message.record)
     replica = turn.state.replicas.get(message.incarnation)
@@ -187,14 +193,14 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
 
 
 def leave(turn: Turn, replica: Replica) -> list[int]:
-    """Discard this replica, because the record has replaced this member. The member lost its Raft
-    vote before that, so its data is not needed (P53). Returns the requests that waited for the
-    replica."""
+    """Remove this replica, because the database's record no longer lists this node. The member lost
+    its Raft vote before that, so its data is not needed (P53). Returns the requests that waited for
+    the replica, which the caller must retry."""
     waiters, replica.waiters = replica.waiters, []
     if replica.discard:
         # The replica's process is ending already.
         return waiters
-    because = f"since epoch {replica.record.stamp.epoch}, others are its members"
+    because = f"this node has not been a member since epoch {replica.record.stamp.epoch}"
     turn.decide("replaced here", replica, because, "P53")
     endings.end_all(turn, replica)
 

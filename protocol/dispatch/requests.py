@@ -1,7 +1,7 @@
 """Handles the gateway workers' requests for a database, and their reports of traffic.
 
-The first write to a name creates it (R1), a query wakes it (R5), and traffic keeps it awake
-(R41)."""
+The first write to a name creates its database (R1). A query wakes a hibernating database (R5), and
+traffic keeps it awake (R41)."""
 
 from __future__ import annotations
 
@@ -85,7 +85,8 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
 
 
 def _is_falling_asleep(record: Record, replica: Replica | None) -> bool:
-    """Return whether a query would veto a sleep of the database, or end one."""
+    """Return whether the database hibernates or is about to, so that a query would wake it or
+    cancel its hibernation."""
     if replica is None or _lost(replica):
         return record.phase == "hibernating"
     return replica.state == "hibernating" or bool(replica.closing or replica.following)
@@ -108,13 +109,15 @@ def on_record(turn: Turn, record: Record) -> None:
 
 
 def on_dropped(turn: Turn, record: Record, waiters: list[int]) -> None:
-    """Retry the requests that waited for a dropped incarnation. Their clients want the name, and
-    not that particular incarnation (R1)."""
+    """Retry the requests that waited for a database that has just been dropped. They get no error
+    for the drop, because their clients want whichever database has the name, and a write may create
+    a new one (R1)."""
     retry(turn, record, waiters + routing.end_wait(turn, record.incarnation))
 
 
 def retry(turn: Turn, record: Record, waiters: list[int]) -> None:
-    """Handle these requests again from the start, by the record's name."""
+    """Handle the requests in ``waiters`` again as if they had just arrived, for the name of the
+    record's database."""
     _retry(turn, record.creation.app, record.creation.name, waiters)
 
 
@@ -125,9 +128,10 @@ def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
 
 
 def on_slot_poll(turn: Turn, _key: str) -> None:
-    """Retry the first queued request that can proceed, reject those that are overdue, and make room
-    for the others. The next request is retried in the same step, once the messages of the first
-    have taken its slot."""
+    """Go through the requests that wait for their wake or creation to be admitted. Retry the first
+    that can proceed, reject those that are overdue, and have idle databases hibernate to make room
+    for the others. After a retry this function runs again in the same step, once the retried
+    request has taken its slot."""
     local_error = cache(partial(admission.start_error, turn))
     remote_error = cache(partial(overload.shortage, turn))
     starts_here = defaultdict[str, set[str]](set)
@@ -176,8 +180,9 @@ def _need(
 
 
 def _tries_others(turn: Turn, wait: RoomWait) -> bool:
-    """Return whether this request has found the other nodes full, and is about to try them again or
-    is doing so. Only an attempt shows whether they have room, so one request tries for all."""
+    """Return whether this request's creation has found the other nodes full, and is about to be
+    tried again or is being tried now. Only an attempt shows whether those nodes have room, so the
+    other requests wait while this one tries."""
     if wait.queued or wait.shortage == "busy":
         return turn.now < wait.not_before
     return DatabaseName.internal_of(wait.app, wait.name) in turn.state.pending
@@ -196,9 +201,10 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def bypass(turn: Turn, replica: Replica) -> None:
-    """Route this member's clients to another member that serves, if the local start is queued, is
-    slow, or cannot reach the leader. That continues for as long as the polls for a quorum confirm
-    that the other member serves."""
+    """Route this node's waiting clients to another member that serves the database, if the local
+    rqlited's start is queued or slow, as when it cannot reach the leader. New clients are routed
+    there too, for as long as this member's periodic status requests show that the other member
+    serves."""
     slow = replica.starting and turn.now >= replica.process.woken_at + limits.QUORUM_POLL
     if (slow or replica.process.queued is not None) and routing.serves(turn, replica.record):
         replica.gate.bypassed_until = turn.now + 2 * limits.QUORUM_POLL
@@ -206,8 +212,9 @@ def bypass(turn: Turn, replica: Replica) -> None:
 
 
 def _is_bypassed(turn: Turn, replica: Replica) -> bool:
-    """Return whether the clients of this starting member go to another one. A queued start does not
-    poll, so what it has learned holds until the first poll after its spawn can have a response."""
+    """Return whether the clients of this starting replica are routed to another member, because
+    that one was recently known to serve. A queued start sends no status requests, so that knowledge
+    is trusted until rqlited is spawned and the first such request can have been answered."""
     process = replica.process
     learned = replica.gate.bypassed_until >= process.woken_at + 2 * limits.QUORUM_POLL
     unpolled = process.queued is not None or turn.now < process.spawned_at + 2 * limits.QUORUM_POLL
@@ -215,9 +222,10 @@ def _is_bypassed(turn: Turn, replica: Replica) -> bool:
 
 
 def bypass_queue(turn: Turn) -> None:
-    """Route this node's clients to the other members of an awake database, while its start is still
-    queued here. After a restart, that queue holds every database that the others run. A forwarded
-    request keeps waiting, because the start may be queued on all members."""
+    """For each awake database whose local start is still queued, route this node's waiting clients
+    to the other members. After a restart of this node, the queue holds every database that the
+    others run. A forwarded request keeps waiting, because the start may be queued on all
+    members."""
     for incarnation in sorted(turn.state.queued_starts):
         replica = turn.state.replicas[incarnation]
         # The record of a new database is active before any member serves it.
@@ -235,7 +243,7 @@ def _route_waiters(turn: Turn, replica: Replica, keep: Container[int] = ()) -> N
 
 
 def on_synced(turn: Turn, _key: str) -> None:
-    """This node has finished syncing. Resume the work that had to wait for that."""
+    """Resume the work that had to wait until this node had finished syncing its directory."""
     for internal in [name for name, creation in turn.state.pending.items() if creation.waits]:
         resume(turn, internal)
     offers.on_synced(turn)

@@ -1,7 +1,8 @@
 """Decides which databases are repaired next, and how many at once (R44).
 
-Those in use come first, and among them those with the fewest live members. Their repair is in
-:mod:`protocol.membership.change`, that of hibernating ones in :mod:`protocol.reconfigure.sleepers`.
+Awake databases come first, and among them those with the fewest live members.
+:mod:`protocol.membership.change` repairs awake databases, and :mod:`protocol.reconfigure.sleepers`
+hibernating ones.
 """
 
 from __future__ import annotations
@@ -22,7 +23,8 @@ from protocol.wire.messages import ReplicaStatusRequest
 
 
 def poll(turn: Turn) -> None:
-    """Begin the next repairs, with each heartbeat and more often while there is work."""
+    """Look for databases that need a repair or a move, and begin the next ones. This runs with each
+    heartbeat, and more often while there is such work."""
     observe.note_silence(turn)
     health.review(turn)
     unhealthy.poll(turn)
@@ -48,19 +50,22 @@ def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
     """Look for repairs at once if a node is back at a new address, because the clients of its
     databases wait until that address is recorded (P79)."""
     view = turn.state.peers.get(sender)
-    known = {(seen.host, seen.raft, seen.syncing) if seen else None for seen in (view, before)}
-    if len(known) > 1 and _any_moved(turn):
+    announced = {(seen.host, seen.raft, seen.syncing) if seen else None for seen in (view, before)}
+    if len(announced) > 1 and _any_moved(turn):
         turn.after("repairs", "", 0)
 
 
 def _any_moved(turn: Turn) -> bool:
+    """Return whether any database with a replica here has a member whose Raft address is no longer
+    the one in its record."""
     replicas = turn.state.replicas
     examples = (replicas[next(iter(alike))].record for alike in turn.state.alike.values())
     return any(observe.moved(turn, record) for record in examples)
 
 
 def update_state(turn: Turn, replica: Replica) -> None:
-    """Enter ``replacing`` while the members are changing or have to, and leave it afterwards."""
+    """Put a serving replica into the lifecycle state ``replacing`` while its database's members are
+    changing or have to change, and back into ``active`` afterwards."""
     if replica.state not in ("active", "replacing"):
         return
     record = replica.record
@@ -95,14 +100,16 @@ def _free(turn: Turn) -> int:
 
 
 def _changes(replica: Replica, *, admits: bool) -> bool:
+    """Return whether this node is changing the replica's members. If ``admits`` is true, only a
+    change that a join request has caused counts, and otherwise only any other change."""
     work = replica.membership.change
     return work is not None and (work.request is not None) == admits
 
 
 def _find_leaders(turn: Turn) -> None:
-    """Probe the databases whose members must change, to find out whether this node leads them. A
-    dead member may have been the leader, or a new member may have got its vote. A node otherwise
-    learns that only from idle probes, and without hibernation there are none.
+    """Probe the databases whose members must change, to find out whether this node leads them. The
+    leader may have died, or a new member may have become a voter. Otherwise a node learns that only
+    from the probes of idle checks, and a database that never hibernates has none.
 
     A leader is probed until all members are known to vote, because an interrupted change may have
     removed a voter whose node is healthy by now."""
@@ -116,9 +123,9 @@ def _find_leaders(turn: Turn) -> None:
 
 
 def _poll_absent(turn: Turn) -> None:
-    """As the Raft leader's node, request the status of members that still lack their copies. No
-    member leaves before the others have their copies, but each reports its completion only once,
-    and that report may be lost."""
+    """For each database that this node leads, and that has too many members, request the status of
+    those members that are still copying. The surplus member is removed only when they have
+    finished, but each reports that only once, and the report may be lost."""
     for replica in _awake(turn):
         record = replica.record
         if replica.process.leader and replica.steady and len(record.joined) > record.wanted:
@@ -127,5 +134,6 @@ def _poll_absent(turn: Turn) -> None:
 
 
 def _all_vote(replica: Replica) -> bool:
+    """Return whether Raft's voters are known to be exactly the members in the record."""
     named = {replica.record.node_id(member) for member in replica.record.members}
     return replica.process.voters_current and named == {*replica.process.voters}

@@ -29,7 +29,8 @@ def on_stopping(turn: Turn, _stopping: Stopping) -> None:
     state.stopping_since = turn.now
     liveness.beat(turn)
     for replica in _awake(turn):
-        # The workers' last reports may be a second old, but their acknowledgements are current.
+        # A worker's report of queries in flight may be a second old. Sending the gate again makes
+        # it report the present number.
         if gates.busy(replica):
             gates.refresh(turn, replica)
     turn.after("shutdown", "", 0)
@@ -47,7 +48,8 @@ def on_timer(turn: Turn, _key: str) -> None:
         return
     turn.after("shutdown", "", limits.HANDOVER_POLL)
 
-    # If the time is too short for all, an unused database is harmed least by a failover.
+    # Begin with the databases whose handover has not been tried yet, and among those with the most
+    # recently used. If time runs out, a failover does the least harm to an unused database.
     led.sort(key=lambda replica: (replica.process.handover_ended_at, -replica.sleep.last_used))
     for replica in led:
         has_rested = turn.now >= replica.process.handover_ended_at + limits.HANDOVER_RETRY
@@ -62,8 +64,9 @@ def _awake(turn: Turn) -> list[Replica]:
 
 
 def _has_to_hand_over(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member leads a database that can go on without it, or has yet to learn
-    that its successor has won."""
+    """Return whether the node should wait with its exit for a handover of this database. That is so
+    if this member leads, or its handover is still under way, and the other members can form a
+    quorum and elect a leader."""
     if not (replica.leads or replica.gate.handover) or not handover.is_supported(turn):
         return False
     record = replica.record
@@ -92,7 +95,8 @@ def _expects_clients(turn: Turn, waited: int) -> bool:
 
 
 def _awaits_transactions(turn: Turn, waited: int) -> bool:
-    """Return whether a transaction may be open that still has time to end. This matters for the
+    """Return whether the node should wait with its exit, because a database that it leads may have
+    an open transaction, and ``waited`` (µs) is still below the limit for that. This matters for the
     databases that no other node can take over."""
     is_open = any(replica.leads and gates.busy(replica) for replica in _awake(turn))
     return is_open and waited < limits.STOP_TRANSACTIONS

@@ -18,8 +18,8 @@ writes. Members that still serve write that record soon, while they know that th
 prepared.
 
 Two cases need no agreement. If so many members are retired that no majority is left, the operator's
-order suffices. And an only member that
-has lost its store announces the drop itself, once it is sure to have the newest record."""
+order suffices. And if a database's only member has lost its store, it announces the drop itself,
+once it is sure to have the newest record."""
 
 from __future__ import annotations
 
@@ -81,15 +81,16 @@ def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
 
 
 def on_check(turn: Turn, sender: Peer, message: DropCheck) -> None:
-    """Confirm the request, but only while the drop can still begin before the operator gets a
-    timeout."""
+    """Confirm to a member that the operator still waits for this drop. Nothing is confirmed shortly
+    before the deadline, because the drop could then begin after the operator has got a timeout."""
     dropping = turn.state.dropping.get(message.incarnation)
     if dropping is not None and turn.now + limits.DROP_FRESH <= dropping.deadline:
         turn.send(sender, DropRequest(message.incarnation, message.until))
 
 
 def on_timer(turn: Turn, incarnation: str) -> None:
-    """A message was lost, or the members were busy with another round: repeat the request."""
+    """Repeat the request for a drop, because it may have been lost, or the member was busy with
+    another round. At the deadline, answer the operators with an error."""
     record = turn.state.records.get(incarnation)
     dropping = turn.state.dropping[incarnation]
     if record is None:
@@ -105,7 +106,7 @@ def on_timer(turn: Turn, incarnation: str) -> None:
         )
         down = sorted({*turn.state.known} - {*epochs.live(turn, turn.state.known)})
         if live and down and len(record.joined) == 1:
-            detail += f"; if that one has lost its store, start or retire {', '.join(down)}"
+            detail += f"; if that member has lost its store, start or retire {', '.join(down)}"
         for request in turn.state.dropping.pop(incarnation).waiters:
             turn.answer(request, "members-unheard", detail)
 
@@ -145,8 +146,9 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
 
 
 def _stale(turn: Turn, message: DropRequest | PrepareDrop) -> bool:
-    """Return whether the message has to be confirmed before it is obeyed. It may have waited for
-    minutes while this machine was stalled."""
+    """Return whether the message lacks a recent confirmation that the drop is still wanted, so that
+    this node must check with the sender first. The message may have waited for minutes while this
+    machine was stalled."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
@@ -171,9 +173,9 @@ def _force_drop(turn: Turn, record: Record, because: str) -> None:
 
 
 def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """Begin or abort the drop under an epoch that a majority has promised, so that no older record
-    can be written any more. Either the epoch was requested for a drop, or the responses to another
-    request have shown prepared members."""
+    """Continue once a majority has promised an epoch, either because it was requested for a drop,
+    or because the responses show members that have prepared an earlier drop. Abort that earlier
+    drop if possible, and otherwise have all members prepare."""
     if ballot.purpose != "drop" and drop_quorum.can_abort(replica, ballot):
         _abort(turn, replica, ballot)
         return
@@ -212,8 +214,9 @@ def on_prepare_check(turn: Turn, sender: Peer, message: PrepareDropCheck) -> Non
 
 
 def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
-    """Count a member that has prepared the drop. Unless all members have prepared, the coordinator
-    waits for a lease to expire, because another member may still lead and serve reads."""
+    """As the coordinator, count a member that has prepared the drop, and announce the drop once all
+    have. With only a majority, first wait for ``LEASE``, because another member may still lead and
+    serve reads."""
     replica = turn.state.replicas.get(message.incarnation)
     work = replica.drop.round if replica is not None else None
     if replica is None or work is None or work.epoch != message.epoch:
@@ -227,7 +230,8 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
 
 
 def _stopped(replica: Replica, work: DropRound) -> bool:
-    """Return whether the drop is decided, and nobody can write to the database any more."""
+    """Return whether the drop is decided: a majority has prepared it, and the remaining members are
+    too few to commit a write."""
     decided = enough(work.prepared, replica.record)
     return decided and drop_quorum.none_could_serve(replica.record, work.prepared | work.excluded)
 
@@ -242,37 +246,42 @@ def _announce(turn: Turn, replica: Replica) -> None:
 
 
 def on_promised(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """Note that this member has responded to another member's request for an epoch."""
+    """If another member has just requested an epoch for a drop, arrange to check later how that
+    drop has ended."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None and message.purpose == "drop" and sender != turn.me:
         note_promise(turn, replica)
 
 
 def note_promise(turn: Turn, replica: Replica) -> None:
-    """Arrange to check the outcome after the drop's deadline, because the holder of this epoch may
-    prepare a drop and then be cut off."""
+    """Remember that the epoch which this member has promised may be used for a drop, and arrange to
+    check the outcome after the drop's deadline. Its coordinator may prepare the drop and then be
+    cut off."""
     replica.drop.unresolved = replica.epochs.promise.epoch
     resolve_later(turn, replica)
 
 
 def _unresolved(replica: Replica) -> bool:
-    """Return whether a record is still needed to settle a possible drop. A sleeping database needs
-    none, because it gets a new record anyway when it wakes."""
+    """Return whether this member has promised an epoch for a drop, and no record since then shows
+    that the drop was aborted. A hibernating database does not count, because it gets a new record
+    anyway when it wakes."""
     record = replica.record
     return record.phase == "active" and record.version.epoch < replica.drop.unresolved
 
 
 def resolve_later(turn: Turn, replica: Replica) -> None:
-    """Set the timer that settles a possible drop. This is also called when the record's phase has
-    changed, because the record of an earlier wake may arrive after the promise."""
+    """Set the timer for :func:`on_resolve_timer`, if a drop may have begun and its outcome is
+    unknown. This is also called when the record's phase has changed, because the record of an
+    earlier wake may arrive after the promise."""
     if _unresolved(replica):
         pause = limits.DROP_DEADLINE + epochs.rank(turn, replica) * limits.RANK_DELAY
         turn.after("resolve", replica.incarnation, pause)
 
 
 def on_resolve_timer(turn: Turn, replica: Replica) -> None:
-    """Have a record written that aborts the drop. Otherwise, if this member lost its store, nobody
-    would know the outcome, and the drop would continue regardless of what was written since."""
+    """Request an epoch in which to write a record that aborts an unfinished drop. Otherwise, if
+    this member lost its store, nobody would know that it had not prepared, and the drop could be
+    completed despite later writes."""
     if _unresolved(replica):
         resolve_later(turn, replica)
         if replica.steady:
@@ -280,9 +289,12 @@ def on_resolve_timer(turn: Turn, replica: Replica) -> None:
 
 
 def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
-    """Prepare, unless a newer epoch is promised, or this one to another node. First check that the
-    message is fresh: the drop may have failed long ago, and clients may have written since.
-    A member that is prepared already skips the check, because it has served nobody since."""
+    """As a member, prepare the drop, unless it has promised a newer epoch, or this epoch to another
+    node.
+
+    The member first checks that the message is fresh: the drop may have failed long ago, and
+    clients may have written since. A member that is prepared already skips the check, because it
+    has served nobody since."""
     replica = turn.state.replicas.get(message.incarnation)
     if turn.state.syncing:
         return
@@ -305,7 +317,9 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
 def _prepare(turn: Turn, replica: Replica, epoch: int) -> None:
     """Prepare the drop by stopping rqlited quickly, which loses no acknowledged write. A
     quarantined replica has no rqlited to stop."""
-    incarnation, before, replica.drop.epoch = replica.incarnation, replica.drop.epoch, epoch
+    incarnation = replica.incarnation
+    before = replica.drop.epoch
+    replica.drop.epoch = epoch
     if fire(turn, replica, "prepare_drop"):
         for kind in process.TIMERS:
             turn.cancel(kind, incarnation)
@@ -315,7 +329,7 @@ def _prepare(turn: Turn, replica: Replica, epoch: int) -> None:
         process.kill_soon(turn, replica)
     if before != epoch:
         _store(turn, replica)
-    _await(turn, replica)
+    _await_outcome(turn, replica)
 
 
 def _store(turn: Turn, replica: Replica) -> None:
@@ -324,8 +338,9 @@ def _store(turn: Turn, replica: Replica) -> None:
         turn.write(f"withdrawn/{replica.incarnation}", row)
 
 
-def _await(turn: Turn, replica: Replica) -> None:
-    """Set a deadline for the outcome. The members take over in the order of their rank."""
+def _await_outcome(turn: Turn, replica: Replica) -> None:
+    """Set the deadline after which this member, which has prepared a drop, takes over as its
+    coordinator. The members take over in the order of their rank."""
     rank = epochs.rank(turn, replica)
     pause = 2 * limits.PROMISE_WINDOW + rank * limits.RANK_DELAY
     turn.after("prepared", replica.incarnation, pause)
@@ -352,17 +367,17 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
         _announce(turn, replica)
         return
     replica.drop.round = None
-    _await(turn, replica)
+    _await_outcome(turn, replica)
     if replica.discard or turn.state.syncing:
         return
     replica.drop.timeouts += 1
     if replica.drop.timeouts > 1:
-        detail = "an operator drops it, and whether enough members have prepared that is not known"
-        then = "start or retire those that are down"
+        detail = "a drop of this database has begun, and too few members respond to decide it"
+        advice = "start or retire those that are down"
         live = {*epochs.live(turn, replica.record.peers), *turn.state.retired}
         if drop_quorum.none_could_serve(replica.record, live):
-            then += ", or drop it again"
-        set_error(turn, replica, "members-unheard", f"{detail}: {then}")
+            advice += ", or drop it again"
+        set_error(turn, replica, "members-unheard", f"{detail}: {advice}")
         reject_waiters(turn, replica)
     epochs.request_epoch(turn, replica, "wake")
 
@@ -395,8 +410,9 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def dropped_here(turn: Turn, incarnation: str) -> list[int]:
-    """Remove and return the waiting requests of a dropped database. Their clients want the name and
-    not this incarnation, so they get no error."""
+    """Remove and return the requests that wait for the replica of a dropped database. They get no
+    error, because their clients want whichever database has the name, so the caller handles them
+    again."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None:
         return []

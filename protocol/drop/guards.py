@@ -16,9 +16,9 @@ from protocol.turn import Turn
 
 
 def on_drop(turn: Turn, order: DropDatabase) -> None:
-    """Pass an operator's drop on, unless the request is too old. The order's ``without_data`` is
-    kept only for a quarantined database, whose members without a replica nobody would rebuild. In
-    any other drop those members still count."""
+    """Begin an operator's drop, unless the request is too old. ``order.without_data`` lists members
+    that have no replica. They are counted as lost only for a quarantined database, since in any
+    other they can be rebuilt."""
     record = turn.state.records.get(order.incarnation)
     if order.sent and turn.now - order.sent > limits.DROP_STALE:
         turn.answer(order.request, "busy", "it is not dropped: the request arrived too late")
@@ -50,6 +50,6 @@ def _objection(turn: Turn, order: Retire) -> str:
             "and keep its data directory, which torpor import can read"
         )
     if count and order.responds and not order.force:
-        then = f"torpor node decommission {peer} moves them away; --force gives up its replicas"
-        return f"it runs, and is a member of {count} of the databases; {then}"
+        advice = f"torpor node decommission {peer} moves them away; --force gives up its replicas"
+        return f"it runs, and is a member of {count} of the databases; {advice}"
     return ""

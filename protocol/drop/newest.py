@@ -1,6 +1,6 @@
-"""Decides which replica is newest, for every command that keeps one and gives up the others.
+"""Decides which replica of a database has the newest data, for commands that keep only that one.
 
-Only the Raft logs can show it: a member that was cut off may still believe that it leads. The
+Only the Raft logs show that: a member that was cut off may still believe that it leads. The
 module imports nothing of the engine, so that the ``torpor`` command loads it quickly.
 """
 

@@ -3,8 +3,8 @@
 That can happen after a cluster was split by hand, or restored from old disks. The members of the
 loser close its gate and stop its rqlited, but keep its directory (P15).
 
-``protocol.cluster.directory`` chooses the winner from the facts of their creations, and clients are
-sent to it. The quarantine is in the record, so it outlasts the winner. Only an operator ends it."""
+:mod:`protocol.cluster.directory` chooses the winner, and clients are sent to it. The quarantine is
+in the loser's record, so it lasts even if the winner is dropped. Only an operator ends it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from protocol.turn import Turn
 
 
 def enter(turn: Turn, replica: Replica) -> list[int]:
-    """Stop all work on this replica, once. Returns the requests that waited for it."""
+    """Quarantine this replica: stop its rqlited, its timers and its rounds. Returns the requests
+    that waited for it, which the caller sends to the database that keeps the name. A repeated call
+    does nothing."""
     # The waiting requests will be sent to the database that wins the name.
     waiters, replica.waiters = replica.waiters, []
     if not fire(turn, replica, "conflict"):
@@ -33,22 +35,23 @@ def enter(turn: Turn, replica: Replica) -> list[int]:
     gates.forget(turn, replica)
     sealed.revoke(turn, replica)
     chosen = directory.chosen(turn.state, replica.internal)
-    here = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
-    if here is not None and here.gate.open:
+    winner = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
+    if winner is not None and winner.gate.open:
         # Open the winner's gate again, because a worker uses the gate that opened last for a name.
-        gates.open(turn, here)
+        gates.open(turn, winner)
     turn.decide("quarantined", replica, replica.error, "P15", incarnation=replica.incarnation)
     return waiters
 
 
 def explain(turn: Turn, replica: Replica) -> None:
-    """Set the text that an operator sees in ``status`` and ``inspect``, also after a restart."""
+    """Set the error of a quarantined replica, which ``status`` and ``inspect`` show. It names the
+    database that has kept the name, and the directory that has this replica's data."""
     chosen = directory.chosen(turn.state, replica.internal)
-    of = (
+    winner = (
         f"{chosen.incarnation} is the database of this name"
         if chosen is not None
-        else "no other one lives by now"
+        else "no other database of this name is in use"
     )
     where = f"{replica.internal}/{replica.incarnation}"
-    detail = f"quarantined by a conflict of names: {of}; data kept in {where}"
+    detail = f"quarantined by a conflict of names: {winner}; data kept in {where}"
     set_error(turn, replica, "instance-failed", detail)

@@ -35,8 +35,9 @@ from protocol.wire.records import enough
 
 
 def on_read(turn: Turn, read: ReadSealed) -> None:
-    """Handle a worker's request to read the sealed copy. A round first proves that the copy is
-    current. The worker always gets a response."""
+    """Handle a gateway worker's request to read a hibernating database's sealed file. The worker
+    gets permission once a majority has confirmed that the database still sleeps, and otherwise a
+    denial."""
     replica = sealed.find(turn, read)
     if replica is not None:
         archive.note_use(turn, replica.incarnation)
@@ -85,9 +86,9 @@ def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
 
 
 def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
-    """Return this node's replica if its response may count, or else None. The response does not
-    count if the node could have forgotten a promise (P61, P62), or if it knows newer members, and
-    so may not be part of every majority."""
+    """Return this node's replica if it may confirm that the database still sleeps, or else None. It
+    may not if the node could have forgotten a promise (P61, P62). Nor may it if it knows a newer
+    list of members than the requester, whose majority might then miss that of a write."""
     replica = turn.state.replicas.get(message.incarnation)
     counts = (
         replica is not None
@@ -100,8 +101,8 @@ def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
 
 
 def _sleeps_on(replica: Replica | None, epoch: int) -> bool:
-    """Return whether this member sleeps under the seal of that epoch, and has promised nothing
-    since."""
+    """Return whether this member hibernates without a process, and has promised no epoch above
+    ``epoch``, so that it cannot have started since that sleep."""
     return (
         replica is not None
         and replica.state == "hibernating"
@@ -111,6 +112,8 @@ def _sleeps_on(replica: Replica | None, epoch: int) -> bool:
 
 
 def _wakes_from(replica: Replica, epoch: int) -> bool:
+    """Return whether this member is in its first start since the sleep that was sealed in
+    ``epoch``."""
     return sealed.first_start(replica) and sealed.held(replica).epoch == epoch
 
 
@@ -127,9 +130,9 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Repeat the request of a round in which too few members have responded. The members are
-    probably just slow, and if reads then woke databases, they would become slower still. Only when
-    a majority is out of reach do the clients take the normal path, which wakes the database."""
+    """Ask the members again whether the database still sleeps, because too few have responded. They
+    are probably just slow, and wakes would make them slower still. The reads wake the database only
+    if a majority is out of reach, or after ``CURRENT_LONGEST``."""
     work = replica.gate.current
     assert work is not None
     waited = turn.now - work.begun
@@ -144,6 +147,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
 
 
 def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
+    """End a round in which a majority has confirmed the sleep, and permit its workers to read.
+    Begin another round for the workers that arrived meanwhile."""
     replica.gate.current = None
     turn.cancel("current", replica.incarnation)
     for worker in sorted(work.workers):
@@ -164,8 +169,8 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 
 def on_behind(turn: Turn, replica: Replica) -> None:
-    """Wake the database in the background after many reads. No client waits for this wake, so it
-    is skipped if it would delay another start, or could evict another database."""
+    """Wake a hibernating database in the background, because it is read often. No client waits for
+    this wake, so it is skipped if it would delay another start, or could evict another database."""
     if not admission.has_slack(turn) or not _is_half_empty(turn, replica):
         return
     turn.decide("woken behind a read", replica, "it is read often", "R39")
@@ -175,7 +180,7 @@ def on_behind(turn: Turn, replica: Replica) -> None:
 def _is_half_empty(turn: Turn, replica: Replica) -> bool:
     """Return whether fewer than half of this node's slots are in use, and no other member's node
     has reported that it is full. The other half is left to writes. If reads could fill a node, each
-    further one would cost a wake and a hibernation, which is a hundred times its own CPU time."""
+    further read would cause a wake and a hibernation, which cost as much as a hundred reads."""
     state = turn.state
     members = [state.peers[peer] for peer in replica.record.peers if peer in state.peers]
     return 2 * state.load() < state.config.max_databases and not any(

@@ -67,14 +67,14 @@ def _check_voters(turn: Turn, replica: Replica) -> None:
 
 
 def _compares(replica: Replica) -> bool:
-    """Return whether this member's digest was requested since its last vote, and not in an earlier
-    round."""
+    """Return whether the coordinator has requested the digest of this member's data for the current
+    sleep. A request from an earlier attempt does not count."""
     return replica.sleep.index >= 0
 
 
 def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """Read the contents once this member has applied the seal's index, and poll until then. A
-    follower lags behind the leader by one commit timeout."""
+    """Have the digest of the replica's contents computed once it has applied the seal's index, and
+    poll rqlited until then. A follower learns of a commit later than its leader."""
     if not _compares(replica):
         return
     if sample.ok and sample.applied >= replica.sleep.index:
@@ -101,8 +101,9 @@ def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
 
 
 def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
-    """Collect the leader's index, then each member's digest at that index. Without all votes, or
-    without that index, the sleep gets no seal."""
+    """As the coordinator, collect the index of the leader's strong read, and then each member's
+    digest at that index. If a member has not voted, or an index is unknown, the sleep gets no
+    seal."""
     replica = turn.state.replicas.get(message.incarnation)
     attempt = replica.sleep.round if replica is not None else None
     if replica is None or attempt is None or attempt.epoch != message.epoch or attempt.committed:
@@ -132,8 +133,8 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
 
 
 def _was_requested(attempt: SleepRound, member: Peer) -> bool:
-    """Return whether a response was requested from ``member``. Nothing is requested before the
-    votes suffice, so an earlier response is void (P31)."""
+    """Return whether the coordinator may have sent ``member`` a seal request in this attempt. It
+    sends none before the votes suffice, so an earlier response must be ignored (P31)."""
     return attempt.sealing and member in attempt.votes
 
 
@@ -144,13 +145,18 @@ def _request_digests(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
 
 
 def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
-    (most, count), *others = Counter(attempt.contents.values()).most_common()
+    """Compare the members' digests. Commit the sleep with a seal if all are equal, and otherwise
+    abort it, so that the replicas that differ replay their logs (P38). If no majority agrees even
+    after a replay, commit it without a seal."""
+    (commonest, count), *others = Counter(attempt.contents.values()).most_common()
     if not others:
         voting.commit(turn, replica, attempt.index)
         return
-    known = count >= replica.record.quorum
-    odd = tuple(peer for peer, digest in attempt.contents.items() if not known or digest != most)
-    difference = f"{', '.join(odd)} unlike the others" if known else "no majority agrees"
+    has_majority = count >= replica.record.quorum
+    odd = tuple(
+        peer for peer, digest in attempt.contents.items() if not has_majority or digest != commonest
+    )
+    difference = f"{', '.join(odd)} unlike the others" if has_majority else "no majority agrees"
     turn.decide(
         "replicas differ",
         replica,
@@ -158,7 +164,7 @@ def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
         "P38",
         epoch=attempt.epoch,
     )
-    if not known and replica.sleep.replayed:
+    if not has_majority and replica.sleep.replayed:
         voting.commit(turn, replica, -1, conflict=True)
         return
     voting.abort(turn, replica, f"the replicas differ: {difference}", odd)

@@ -1,4 +1,4 @@
-"""Takes a sleep from its commit to its record.
+"""The end of a hibernation: the members stop rqlited, and the coordinator records the sleep.
 
 - A member stops only for the epoch that this very process voted for. If a wake arrives after
   SIGTERM, it restarts once the exit is observed (P32).
@@ -47,8 +47,8 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
 
 
 def _note_comparison(replica: Replica, message: SleepCommit) -> None:
-    """Remember the result of comparing the replicas. An earlier difference is forgotten only when
-    the replicas are found equal."""
+    """Remember from a sleep's commit whether the replicas were found equal, or in conflict. A
+    commit without a comparison changes nothing, so an earlier difference is not forgotten."""
     if message.index >= 0:
         replica.sleep.replayed = False
         replica.sleep.conflict = False
@@ -83,8 +83,8 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
 
 
 def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
-    """Wake the other members if a client arrived between this member's vote and the commit. They
-    are stopping, and the client needs them for a quorum."""
+    """Wake the other members if this one goes on serving although their sleep was committed, as
+    when a client has arrived since its vote. They are stopping, and it needs them for a quorum."""
     if replica.serving and replica.process.ready:
         wake.call(turn, replica, epoch)
 
@@ -96,22 +96,24 @@ def _stops_window(turn: Turn, replica: Replica) -> int:
 
 
 def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
-    """Send SIGTERM whether or not the snapshot succeeded, unless the stop was cancelled (P32)."""
+    """Stop rqlited after the snapshot that precedes a sleep, whether or not the snapshot has
+    succeeded. Do nothing if a wake has cancelled the stop meanwhile (P32)."""
     if replica.process.state == "snapshotting" and replica.state == "hibernating":
         replica.sleep.snapshot_index = taken.applied if taken.ok else -1
         process.stop(turn, replica)
 
 
 def _is_clean(replica: Replica, exited: ProcessExited) -> bool:
-    """Return whether the database file has everything: the snapshot has put it there, and nothing
-    was written since. An exit adds nothing to that, so a kill is as good. A former leader may need
-    one, because it can hang for ever in hashicorp/raft's shutdown."""
+    """Return whether rqlited has left all its data in the database file: its snapshot succeeded,
+    and the WAL is empty. A kill after the snapshot is as good as a normal exit. A former leader may
+    need one, because it can hang for ever in hashicorp/raft's shutdown."""
     ended = exited.cause in ("stopped", "killed")
     return ended and exited.wal_empty and replica.sleep.snapshot_index >= 0
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
-    """Report the stop to the coordinator, or restart if a wake has arrived."""
+    """Handle the exit of rqlited in a hibernating replica. Report the stop to the sleep's
+    coordinator, or start again if a wake has arrived meanwhile."""
     gates.forget(turn, replica)
     if replica.stopping and not replica.sleep.wake_pending:
         clean = _is_clean(replica, exited)
@@ -145,8 +147,8 @@ def on_sleep_report(turn: Turn, sender: Peer, message: SleepReport) -> None:
 
 
 def on_stops_deadline(turn: Turn, replica: Replica) -> None:
-    """Conclude the sleep if a majority has reported its stop. Otherwise the members that have
-    stopped start again (P33)."""
+    """As the coordinator, stop waiting for the members to report that they have stopped. Record the
+    sleep if a majority has reported, and otherwise wake the database again (P33)."""
     assert replica.sleep.round is not None
     if enough(replica.sleep.round.reports, replica.record):
         _conclude(turn, replica)
@@ -187,8 +189,9 @@ def on_synced(turn: Turn) -> None:
 
 
 def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """Record that the database hibernates, if none of the members that have promised this epoch
-    runs it. This happens after a restart. The replicas were not compared, so there is no seal."""
+    """After a restart of its nodes, record that a database which was awake now hibernates, unless
+    one of the members that have promised this epoch runs it. The replicas were not compared, so
+    there is no seal."""
     runs = any(ballot.statuses[peer].state in replica_status.RUNNING for peer in ballot.granted)
     record = promises.next_record(turn, replica, ballot.epoch, "hibernating")
     if runs or record is None or not unrecorded(replica):
@@ -199,13 +202,14 @@ def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
 
 
 def share_doubt(replica: Replica) -> None:
-    """Note that another member knows no record of this sleep either."""
+    """Note that another member has no record of this member's sleep either. That counts only after
+    this member has queried the others (see :func:`on_doubt`)."""
     replica.sleep.doubt = "shared" if replica.sleep.doubt else ""
 
 
 def unrecorded(replica: Replica) -> bool:
-    """Return whether this member stopped on a commit, although no record says that the database has
-    slept since then."""
+    """Return whether this member has stopped for a sleep, but its record does not say that the
+    database hibernates, in that epoch or a later one."""
     asleep = replica.state == "hibernating" and replica.stopping != 0
     return asleep and not (
         replica.record.phase == "hibernating" and replica.record.version.epoch >= replica.stopping
@@ -213,6 +217,8 @@ def unrecorded(replica: Replica) -> bool:
 
 
 def _conclude(turn: Turn, replica: Replica) -> None:
+    """As the coordinator, record that the database hibernates. The sleep is sealed if all members
+    have stopped cleanly at the index at which they were compared (P34)."""
     assert replica.sleep.round is not None
     ended = replica.sleep.round
     hibernation.end_round(turn, replica)

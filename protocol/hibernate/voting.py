@@ -43,14 +43,15 @@ COPYING: Final = "its copy is being made"
 
 
 def on_idle_timer(turn: Turn, replica: Replica) -> None:
-    """Read rqlited's status before the idle check. The gates alone say whether the database is in
-    use, but its size decides how long it stays awake, and a member without a vote holds it awake.
-    This is also how the leader of a busy database finds stray voters."""
+    """Begin an idle check by reading rqlited's status. The gate shows whether the database is in
+    use, but the status has its size and its voters, both of which can keep it awake. This is also
+    how the leader of a busy database finds voters that the record does not list."""
     process.probe(turn, replica, "idle")
 
 
 def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """Decide whether the database is idle, and notify the coordinator."""
+    """Finish an idle check, now that rqlited's status has arrived. Notify the coordinator if the
+    database is idle on this node, and schedule the next check."""
     if not sample.ok:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
         return
@@ -72,8 +73,9 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         # A timeout of 0 means that the database never hibernates by itself. Such a database is idle
         # only because an operator has requested a sleep (R4).
         interval = gates.idle_interval(replica.sleeps_after(turn.state.config))
-        # An update can be lost, and so can the epoch that the coordinator then requests. Nobody
-        # repeats an operator's request, so the update is repeated while that is valid.
+        # The report of idleness can be lost, and so can the coordinator's request for an epoch.
+        # Nobody repeats an operator's request to sleep, so the report is repeated often while that
+        # request is valid.
         ordered = turn.now < replica.sleep.requested_until and replica.sleep.idle_after == 0
         if ordered or not interval:
             interval = limits.PROBE_RETRY
@@ -92,8 +94,8 @@ def _become_idle(turn: Turn, replica: Replica) -> bool:
 
 
 def _long_unused(turn: Turn, replica: Replica) -> bool:
-    """Return whether the database has been unused for long enough to hibernate. With a timeout of
-    0, that is the case only if a sleep was requested (R4)."""
+    """Return whether the database has been unused for long enough to hibernate. A database whose
+    hibernation timeout is 0 does so only if a sleep was requested (R4)."""
     requested = turn.now < replica.sleep.requested_until
     timeout = replica.sleeps_after(turn.state.config)
     if not requested and observe.copy_due(turn, replica):
@@ -124,9 +126,9 @@ def on_query(turn: Turn, replica: Replica) -> None:
 
 
 def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
-    """As the coordinator, request an epoch once all live members are idle. A member that sends no
-    update may have lost its data, so the coordinator requests that member's status, once for each
-    of its own idle samples."""
+    """As the coordinator, note whether a member is idle, and request an epoch for the sleep once
+    all live members are. A member that has not reported may have lost its data, so the coordinator
+    requests its status after each of its own idle checks."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or replica.record.member(sender) is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
@@ -163,7 +165,8 @@ def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
 
 
 def propose(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """A majority has promised the epoch: propose the sleep to every member."""
+    """Propose the sleep to every member, now that a majority has promised its epoch. If the
+    database is no longer idle here, fence the epoch instead."""
     epoch = ballot.epoch
     if replica.state != "idle":
         promises.fence(turn, replica, epoch)
@@ -222,7 +225,9 @@ def _refuse(turn: Turn, replica: Replica, to: Peer, epoch: int, because: str) ->
 
 
 def consider_vote(turn: Turn, replica: Replica) -> None:
-    """Once the gate is drained, probe rqlited, because the vote says whether it leads."""
+    """Continue a sleep if this member's gate is closed, and no query is in flight any more. Before
+    a vote it probes rqlited, because the vote says whether it leads. If it follows a sleep that is
+    already recorded, it stops instead."""
     if replica.following:
         _consider_stop(turn, replica)
     elif (
@@ -264,8 +269,8 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def _reopen(turn: Turn, replica: Replica, because: str) -> None:
-    """Veto the sleep although no client has arrived. The database becomes idle again only after the
-    next idle check."""
+    """Veto the sleep although no new query has arrived, and make the replica active again. It can
+    become idle at its next idle check."""
     veto(turn, replica, because)
     fire(turn, replica, "used")
 
@@ -298,9 +303,9 @@ def on_vote(turn: Turn, sender: Peer, message: SleepVote) -> None:
 
 
 def _consider_commit(turn: Turn, replica: Replica) -> None:
-    """Request the seal once a majority has voted, including the Raft leader's node and every live
-    member that has data (P31). A strong read proves that the leader still leads. If all members
-    have voted, the index of that read becomes the index of the seal (P34)."""
+    """As the coordinator, request a strong read from the Raft leader's node once a majority has
+    voted, including that node and every live member that has data (P31). The read proves that the
+    leader still leads. If all members have voted, its index becomes the index of the seal (P34)."""
     sleep = replica.sleep.round
     assert sleep is not None
     live = set(epochs.live(turn, replica.record.peers))
@@ -329,7 +334,8 @@ def on_votes_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def abort(turn: Turn, replica: Replica, because: str, odd: tuple[Peer, ...] = ()) -> None:
-    """Give up the sleep. ``odd`` names the members whose replicas differ from the others (P38)."""
+    """As the coordinator, give up the sleep, and notify all members. ``odd`` names the members
+    whose replicas differ from the others (P38)."""
     assert replica.sleep.round is not None
     epoch = replica.sleep.round.epoch
     hibernation.end_round(turn, replica)
@@ -359,8 +365,9 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
 
 
 def _overtaken(replica: Replica, epoch: int) -> bool:
-    """Return whether the gate is still closed for this epoch, although a newer epoch is promised.
-    Waiting for the gate's deadline would then hold up the next sleep."""
+    """Return whether the gate is still closed for the sleep of ``epoch``, although this member has
+    promised a newer epoch. The gate should then open at once, or it would hold up the next sleep
+    until its deadline."""
     return 0 < replica.closing == epoch < replica.epochs.promise.epoch
 
 
@@ -397,7 +404,8 @@ def _consider_stop(turn: Turn, replica: Replica) -> None:
 
 
 def stay(turn: Turn, replica: Replica, because: str) -> None:
-    """A client still needs this member, so fence the next epoch and wake the others (P33, P41)."""
+    """Stop following the other members into their sleep, because this member is still needed. It
+    fences the next epoch, opens its gate again, and wakes the others (P33, P41)."""
     epoch = replica.following
     hibernation.reset(turn, replica)
     promises.fence(turn, replica, epoch + 1)
@@ -412,8 +420,9 @@ def stay(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def commit(turn: Turn, replica: Replica, index: int, *, conflict: bool = False) -> None:
-    """Commit the sleep, unless this node has promised a newer epoch. The node's own vote would then
-    be void, and nobody could record the sleep (P5, P32)."""
+    """As the coordinator, commit the sleep with a seal at the Raft ``index``, or without one if
+    that is -1. Abort it instead if this node has promised a newer epoch, because its own vote is
+    then void, and nobody could record the sleep (P5, P32)."""
     assert replica.sleep.round is not None
     if holds(replica, replica.sleep.round.epoch, turn.me):
         stopping.commit(turn, replica, index, conflict)

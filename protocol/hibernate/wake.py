@@ -33,10 +33,11 @@ def request(turn: Turn, replica: Replica) -> None:
 
 
 def _keeps_seal(turn: Turn, replica: Replica) -> bool:
-    """Reject a wake if the disk is too full for rqlited to start, and return whether it is. The
-    attempt would fence an epoch, and the sealed copy could not be read any more (P35)."""
-    futile = turn.state.disk_exhausted and health.needs_reserve(turn, replica.record)
-    if not futile or len(replica.record.members) == 1 or replica.record.seal is None:
+    """Reject the wake of a sealed database if the disk is too full for rqlited to start. Returns
+    whether it was rejected. A failed attempt would still fence an epoch, after which the sealed
+    file could not be read any more (P35)."""
+    disk_is_full = turn.state.disk_exhausted and health.needs_reserve(turn, replica.record)
+    if not disk_is_full or len(replica.record.members) == 1 or replica.record.seal is None:
         return False
     detail = "this node's disk is too full to wake the database: make room"
     turn.decide("wake refused", replica, detail, "P37")
@@ -46,8 +47,8 @@ def _keeps_seal(turn: Turn, replica: Replica) -> bool:
 
 
 def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -> bool:
-    """Return whether ``error`` keeps this node from starting the database now. If it does, the
-    database's clients wait for admission."""
+    """Return whether the wake has to wait, because ``error`` names a shortage and the replica has
+    no process yet. If so, the replica's waiting requests are moved to the admission queue."""
     if error is None or replica.process.state != "none":
         return False
     turn.decide("wake refused", replica, error[1])
@@ -118,8 +119,9 @@ def _end_sleep(turn: Turn, replica: Replica) -> None:
 
 
 def insist(turn: Turn, replica: Replica) -> None:
-    """Wake the other members, and have the record corrected (P33). This member is running and has
-    promised an epoch above that of the recorded sleep, so it does not follow them."""
+    """Keep the database awake although its record says that it hibernates: wake the other members,
+    and have the record corrected (P33). This member is running and has promised an epoch above that
+    of the recorded sleep, so it does not follow them."""
     call(turn, replica, replica.record.version.epoch)
     if replica.serving:
         _activate_soon(turn, replica)
@@ -135,7 +137,8 @@ def call(turn: Turn, replica: Replica, epoch: int) -> None:
 
 
 def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
-    """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
+    """Wake ``peer`` if it sleeps while this member's starting rqlited waits for a quorum (P33).
+    ``slept`` is the epoch of the peer's sleep, or 0 if it is awake."""
     runs = replica.starting and replica.process.runs
     if slept and runs and not _futile(turn, replica, slept):
         turn.decide("wake intent sent", replica, f"{peer} has slept since epoch {slept}", "P33")
@@ -144,9 +147,9 @@ def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
 
 def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
     """Return whether it is futile to wake another member. That is so if a start has already failed
-    for lack of a quorum, too few members are live to form one, and no client waits. Without this
-    check, two members that give up in turn would wake each other for ever. So would a member on an
-    unhealthy node, which leaves its clients to the others (P78)."""
+    for lack of a quorum, too few members are healthy to form one, and no client waits. Two members
+    that give up in turn would otherwise wake each other for ever. It is also so if this node is
+    unhealthy, and leaves its clients to the others (P78)."""
     if replica.membership.lost == "unhealthy":
         return True
     recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
@@ -154,15 +157,14 @@ def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
 
 
 def _too_few(turn: Turn, replica: Replica) -> bool:
-    """Return whether too few members are healthy to form a quorum. Members are woken as soon as
-    enough of them are back. A start that waited for them instead would keep its slot, and hold up
-    the repair of its database, for up to hours."""
+    """Return whether too few members are live and healthy to form a quorum. A start that waited for
+    more would keep its slot, and hold up the repair of its database, for up to hours."""
     return not enough(health.healthy(turn, replica.record.peers), replica.record)
 
 
 def on_quorum_poll(turn: Turn, replica: Replica) -> None:
-    """Request the status of the other members. This one is not ready yet, which may be because
-    they are still hibernating (P33)."""
+    """While this member's start is not ready, periodically request the status of the other members.
+    They may still be hibernating, and are then woken (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
     # A member without data wakes nobody, and a member whose start is queued is not running yet.
     runs = replica.process.runs and replica.process.queued is None
@@ -175,7 +177,7 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
 def on_ready(turn: Turn, replica: Replica) -> None:
     """Begin to serve, because rqlited is ready. The record is updated afterwards, under the next
     promised epoch (P41)."""
-    # A member that has lost its store has seen no wake, and so has no time for it.
+    # ``woken_at`` is 0 on a member that has lost its store, because no wake has started it.
     began = replica.process.woken_at or turn.now
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
@@ -196,8 +198,8 @@ def on_ready(turn: Turn, replica: Replica) -> None:
 
 
 def _activate_soon(turn: Turn, replica: Replica) -> None:
-    """Arrange for the wake to be recorded. The first member in rank does that at once, and each
-    other member only if those before it have failed (P2)."""
+    """Arrange for the record to say that the database is awake. The first member in the order of
+    coordinators begins at once, and each other member only if those before it have failed (P2)."""
     rank = epochs.rank(turn, replica)
     turn.timeout("activate", replica.incarnation, rank * limits.RANK_DELAY)
     if rank == 0:

@@ -1,14 +1,16 @@
 """Evicts databases that have slept for ``evict_after``: only the bucket keeps their files (H7).
 
-1. The coordinator ends the generation. The next one has the whole log in its origin, and has not
-   been bootstrapped.
-2. It uploads that origin, and reads it back.
-3. It ends that generation too. The successor has the same origin, and is *evicted* only if the
-   fence shows that no majority has run the generation.
-4. Each member uploads what the bucket lacks of its own files, reads the origin back, and deletes.
+1. The coordinator ends the database's generation. The origin of the next generation includes the
+   whole log, and no member has bootstrapped that generation yet.
+2. The coordinator uploads that origin to the bucket, and reads it back.
+3. The coordinator ends that generation too. The successor has the same origin, and is *evicted*
+   only if the fence shows that no majority has run the generation.
+4. Each member uploads what the bucket lacks of its own files, reads the origin back, and deletes
+   its files.
 
 A client may arrive at any step. The eviction is then given up, or the wake fetches the origin. The
-progress is volatile, except for step 4: after a failure it begins again a period later."""
+progress of steps 1 to 3 is not stored, so after a failure the eviction begins again when
+``evict_after`` has passed once more."""
 
 from __future__ import annotations
 
@@ -25,8 +27,9 @@ from protocol.wire.messages import Goal
 
 
 def on_unused(turn: Turn, unused: UnusedBeforeBoot) -> None:
-    """Count the time before the boot too, for the replicas that nobody has used since. Otherwise a
-    node that restarts more often than ``evict_after`` would never evict."""
+    """Bring forward the evictions of replicas that nobody has used since this node's boot, by
+    counting the time for which they were unused before it. Otherwise a node that restarts more
+    often than ``evict_after`` would never evict anything."""
     state = turn.state
     for incarnation, duration in unused.durations:
         if state.evict_at.get(incarnation) == state.evict_at_boot:
@@ -50,16 +53,19 @@ def on_timer(turn: Turn, _key: str) -> None:
 
 
 def _consider(turn: Turn, replica: Replica) -> None:
-    unused = bootstrap.pending(replica)
-    if unused and replica.record.generation.evicted:
+    """Begin the eviction of a replica that is due, if this node is its coordinator and nothing
+    needs its files. The replica is queued again in case that fails, unless it is evicted
+    already."""
+    never_ran = bootstrap.pending(replica)
+    if never_ran and replica.record.generation.evicted:
         return
     archive.restart_clock(turn, replica.incarnation)
     if not _at_rest(turn, replica) or epochs.coordinator(turn, replica) != turn.me:
         return
-    if unused or coordinator.begin(turn, replica, Goal()):
-        turn.decide("eviction begun", replica, "no client has used it for long", "H7")
+    if never_ran or coordinator.begin(turn, replica, Goal()):
+        turn.decide("eviction begun", replica, "no client has used it for a long time", "H7")
         turn.state.evicting.add(replica.incarnation)
-    if unused:
+    if never_ran:
         archive.upload_origin(turn, replica)
 
 
@@ -74,11 +80,15 @@ def _at_rest(turn: Turn, replica: Replica) -> bool:
 
 
 def _unused(turn: Turn, replica: Replica) -> bool:
-    """Return whether the origin is all that this member has of the generation."""
+    """Return whether the replica hibernates, nothing needs its files, and this member has never
+    bootstrapped the current generation. The generation's origin is then all the data that it
+    has."""
     return _at_rest(turn, replica) and bootstrap.pending(replica)
 
 
 def _read_back(replica: Replica, uploaded: Uploaded) -> bool:
+    """Return whether this upload has read the origin of the replica's generation back from the
+    bucket."""
     start = replica.record.generation.start
     return uploaded.verified and not uploaded.error and uploaded.through == start
 

@@ -1,9 +1,10 @@
 """Wakes a database whose stopped log ends with writes that are not known to be committed.
 
 After a crash, no file says how far a log is committed. Its last writes may have been acknowledged,
-or a later leader may replace them, so they can neither be uploaded (H1) nor left alone. Only Raft
-can settle that. The database is woken in the background, a few at a time, and its next sleep is an
-ordinary one. No wake is needed if the bucket already reaches the last of these writes."""
+or a later leader may replace them, so they must not be uploaded yet (H1), but the backup would be
+incomplete without them. Only a running Raft group can decide whether they are committed. So such
+databases are woken in the background, a few at a time, and their logs are uploaded at their next
+hibernation. No wake is needed if the bucket already has the last of these writes."""
 
 from __future__ import annotations
 
@@ -17,7 +18,8 @@ from protocol.wire.records import enough
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Take the next step of the comparison of a replica's log with the bucket."""
+    """Handle a replica's ``upload`` timer. Wake the database if the bucket lacks writes at the end
+    of the log that are not known to be committed. Otherwise go on with the ordinary upload."""
     if turn.state.uploads[replica.incarnation].unsettled:
         _settle(turn, replica)
     else:
@@ -31,7 +33,7 @@ def _settle(turn: Turn, replica: Replica) -> None:
     elif not admission.has_slack(turn) or admission.start_error(turn, remote=True):
         turn.after("upload", replica.incarnation, limits.UPLOAD_BACKOFF)
     else:
-        turn.decide("woken for the bucket", replica, "it may lack the end of the log")
+        turn.decide("woken for the bucket", replica, "the bucket may lack the end of its log")
         # The backoff keeps a start that fails from being repeated at once.
         archive.retry(turn, replica)
         backoff = turn.state.uploads[replica.incarnation].backoff

@@ -3,7 +3,7 @@
 Each of a generation's first members writes the same first snapshot: the origin's contents, and the
 list of voters. So nobody founds the group, nobody joins it, and any majority can begin to serve.
 
-A member may do that only once. With a blank log under its old node id it would vote for a member
+A member may do that only once. With an empty log under its old node id, it could vote for a member
 that lacks acknowledged writes. So it needs a permission, which is a durable row:
 
     the store that the generation's first record names learns of it      → the row is written
@@ -24,15 +24,17 @@ from protocol.wire.rows import Unstarted
 
 
 def invited(turn: Turn, record: Record) -> bool:
-    """Return whether the record names this very store among its generation's first members. If so,
-    the store is older than the generation, and would remember a bootstrap."""
+    """Return whether the record lists this node, with its current store id, among the first members
+    of its generation. If so, the store is older than the generation, and would remember if it had
+    bootstrapped it."""
     own = record.member(turn.me)
     return own is not None and own.store == turn.state.store and _has_first_members(record)
 
 
 def _has_first_members(record: Record) -> bool:
-    """Return whether the record still has its generation's first list of members. A later list may
-    again name a member that has run, and has deleted its replica since."""
+    """Return whether the record's list of members is still the one with which its generation began.
+    A later list is no permission to bootstrap, because it may name a member again that has already
+    run and then deleted its replica."""
     return record.stamp == Stamp(record.generation.number, 0, 0)
 
 
@@ -56,14 +58,15 @@ def forbid(turn: Turn, replica: Replica) -> None:
         replica.process.unstarted = None
         turn.erase(f"unstarted/{replica.incarnation}")
         turn.cancel("origin", replica.incarnation)
-        # This counts as a promise, so that peers notice a restored store that has the row again
-        # (P62).
+        # Erasing the row raises the store's count of promises, so that peers notice if a restored
+        # backup of the store brings the row back (P62).
         turn.promised = True
 
 
 def on_written(turn: Turn, replica: Replica) -> None:
-    """Withdraw the permission now that the Raft directory is durable. A permission for a later
-    generation is kept, since the record may have one by now."""
+    """Withdraw the permission to bootstrap, now that the bootstrap has durably written the Raft
+    directory. If the record has moved on to a later generation meanwhile, the permission for that
+    one is kept."""
     row = replica.process.unstarted
     if row is not None and row.generation == replica.process.runs_in:
         forbid(turn, replica)
@@ -78,8 +81,9 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def on_origin_missing(turn: Turn, replica: Replica) -> None:
-    """Give up the bootstrap if the origin is repeatedly missing while the other members serve.
-    Their histories may have moved past the origin, so this member joins them instead."""
+    """Handle a bootstrap that could not fetch the generation's origin. After repeated failures,
+    while the other members serve, this member gives up the bootstrap and joins them instead,
+    because their histories may no longer have the origin."""
     served = replica.record.phase == "active" and len(replica.record.joined) > 2
     if served and replica.process.failures + 1 >= limits.DAMAGED:
         forbid(turn, replica)

@@ -1,4 +1,4 @@
-"""Ends the rounds that this node coordinates, together with their timers."""
+"""Ends the operations that this node coordinates, and cancels their timers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ def end_creation(
     problem: Problem | None = "busy",
     detail: str = "the creation was interrupted, and may still take effect: try again",
 ) -> None:
-    """End this node's attempt to create a name, and answer the operator who waits for it."""
+    """End this node's attempt to create a database. If an operator waits for it, answer with
+    ``problem`` and ``detail``."""
     if work.order is not None:
         turn.answer(work.order.request, problem, detail)
     turn.state.creations.pop(work.internal, None)
@@ -24,7 +25,8 @@ def end_creation(
 
 
 def end_all(turn: Turn, replica: Replica) -> None:
-    """End what this node coordinates for the database."""
+    """End all operations that this node coordinates for the replica's database: a hibernation, a
+    change of members, a request for an epoch, and a drop."""
     hibernation.end_round(turn, replica)
     membership.end(turn, replica)
     promises.end_round(turn, replica)

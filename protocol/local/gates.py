@@ -1,7 +1,8 @@
-"""The gate that every query passes on its way to the local rqlited.
+"""Opens and closes a replica's *gate*, which every query must pass in a gateway worker.
 
-Hibernation closes it. It is drained only when each worker has acknowledged its current generation
-with no query in flight (P30)."""
+A closed gate admits no new query, as is needed before a hibernation. Each change of a gate has a
+number, its *generation*. A closed gate is *drained* only when every worker has acknowledged the
+latest generation, and has no query in flight (P30)."""
 
 from __future__ import annotations
 
@@ -36,12 +37,14 @@ def close(turn: Turn, replica: Replica) -> None:
 
 
 def close_for_handover(turn: Turn, replica: Replica) -> None:
-    """Close the gate, and have queries wait at it. Any later change of the gate ends that."""
+    """Close the gate for a change of leader. New queries then wait at it, and do not try another
+    member, until the gate is next opened or closed."""
     _set(turn, replica, False, handover=True)
 
 
 def refresh(turn: Turn, replica: Replica) -> None:
-    """Begin a new generation of an open gate, which ends the workers' leases (P80)."""
+    """If the gate is open, send it to the workers again under a new generation. That ends their
+    read leases (P80), and makes them report their queries in flight."""
     if replica.gate.open:
         _set(turn, replica, True)
 
@@ -77,8 +80,9 @@ def idle_interval(timeout: int) -> int:
 
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
-    """Schedule the next idle check. There are four per hibernation timeout, and one at its end.
-    A paused replica gets only the last, because the others would find nothing new."""
+    """Schedule the next check of whether the database is idle enough to hibernate. There are four
+    checks within each hibernation timeout, and one at its end. A paused replica is checked only at
+    the end, because earlier checks would find nothing new."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
@@ -86,7 +90,8 @@ def schedule_idle_check(turn: Turn, replica: Replica) -> None:
         due = replica.sleep.last_used + timeout
         soon = turn.now + idle_interval(timeout)
         if due <= turn.now:
-            # The chart has blocked the sleep, so checking again at once would loop.
+            # The timeout has passed, but something keeps the database awake. Checking again at once
+            # would be a busy loop.
             due = soon
         elif not _rests(replica):
             due = min(due, soon)
@@ -94,6 +99,7 @@ def schedule_idle_check(turn: Turn, replica: Replica) -> None:
 
 
 def _rests(replica: Replica) -> bool:
+    """Return whether the replica needs no idle check before its hibernation timeout ends."""
     return replica.process.paused
 
 
@@ -112,6 +118,7 @@ def drained(turn: Turn, replica: Replica) -> bool:
 
 
 def busy(replica: Replica) -> bool:
+    """Return whether any worker has reported a query in flight on this replica."""
     return any(replica.gate.in_flight.values())
 
 
@@ -123,8 +130,8 @@ def on_worker_joined(turn: Turn, worker: int) -> None:
 
 
 def on_worker_left(turn: Turn, worker: int) -> None:
-    """Forget a worker that has left. Its queries are over, because it can no longer answer any
-    client."""
+    """Forget a gateway worker that has exited. Its queries no longer count as in flight, because it
+    cannot answer any client now."""
     turn.state.workers.discard(worker)
     for replica in turn.state.replicas.values():
         replica.gate.acks.pop(worker, None)
@@ -137,5 +144,6 @@ def on_exit(replica: Replica) -> None:
 
 
 def distrust_files(replica: Replica) -> None:
-    """Note that the replica's files may have changed since they were sealed."""
+    """Forget that the replica's files are unchanged since their seal, because an rqlited may have
+    run on them."""
     replica.gate.readers.pristine = None

@@ -12,11 +12,13 @@ from protocol.turn import Turn
 
 def fire(turn: Turn, replica: Replica, event: str) -> None:
     sleep = replica.sleep
-    sleep.stage, sleep.index = turn.advance(HIBERNATION, sleep.stage, event), -1
+    sleep.stage = turn.advance(HIBERNATION, sleep.stage, event)
+    sleep.index = -1
 
 
 def begin(turn: Turn, replica: Replica, event: str, epoch: int) -> None:
-    """Let this member take part in the sleep of ``epoch``, in place of any earlier sleep."""
+    """Send the hibernation state machine the ``event`` with which this member enters the
+    hibernation of ``epoch``. The member first withdraws from any earlier hibernation."""
     reset(turn, replica)
     fire(turn, replica, event)
     replica.sleep.epoch = epoch
@@ -30,9 +32,9 @@ def reset(turn: Turn, replica: Replica) -> None:
 
 
 def end_round(turn: Turn, replica: Replica) -> None:
-    """End the sleep that this node coordinates. Its deadlines are cancelled, because they would
-    otherwise end the next sleep. Earlier reports of idleness must not count for the next sleep
-    either."""
+    """End the hibernation that this node coordinates. Its timers are cancelled, because they would
+    otherwise end the next attempt. The members' reports that they are idle are forgotten, because
+    they must not count for the next attempt either."""
     replica.sleep.round = None
     replica.sleep.idle.clear()
     turn.cancel("votes", replica.incarnation)
@@ -40,8 +42,8 @@ def end_round(turn: Turn, replica: Replica) -> None:
 
 
 def end_rest(turn: Turn, replica: Replica) -> None:
-    """Stop waiting for news of the sleep, because the replica starts or a newer record confirms
-    that it hibernates."""
+    """Stop checking whether the other members hibernate too. That is settled once the replica
+    starts, its generation ends, or a newer record confirms the hibernation."""
     reset(turn, replica)
     replica.sleep.resting = False
     turn.cancel("doubt", replica.incarnation)
@@ -50,7 +52,8 @@ def end_rest(turn: Turn, replica: Replica) -> None:
 def on_serving(turn: Turn, replica: Replica) -> None:
     """Set the time of the last use when the replica begins to serve. A start that no client has
     requested does not count as a use, because a new member would otherwise keep an unused database
-    awake. A request to hibernate that has waited for this start is valid from now on."""
+    awake. If a request to hibernate has arrived during the start, its period of validity begins
+    again now."""
     requested = replica.process.requested or replica.waiters
     unused = 0 if requested else replica.sleeps_after(turn.state.config)
     replica.sleep.last_used = max(replica.sleep.last_used, turn.now - unused)
@@ -59,8 +62,9 @@ def on_serving(turn: Turn, replica: Replica) -> None:
 
 
 def on_stopping(replica: Replica) -> None:
-    """Forget the previous stop, and any request to hibernate. If the database is woken again at
-    once, it needs a slot like any other database."""
+    """Prepare for a stop for hibernation: forget what was noted about the previous stop, and any
+    request to hibernate early. If the database is woken again at once, it then needs a slot like
+    any other database."""
     replica.sleep.snapshot_index = -1
     replica.sleep.doubt = ""
     replica.sleep.requested_until = 0
@@ -76,28 +80,31 @@ def forget_divergence(replica: Replica) -> None:
 
 
 def forget_generation(replica: Replica) -> None:
-    """Forget all differences between the replicas. Those of a new generation are built from one
-    origin, so they are equal."""
+    """Forget that the replicas have differed, because a new generation has begun. Its replicas are
+    all built from the same origin, so they are equal."""
     forget_divergence(replica)
     replica.sleep.conflict = False
 
 
 def request_eviction(turn: Turn, replica: Replica, idle_after: int) -> None:
-    """Like :func:`request`, for an eviction that this node has decided on."""
+    """Like :func:`request`, but also note that it is this node which needs the database's slot of
+    ``max_databases``."""
     request(turn, replica, idle_after)
     replica.sleep.evicted_here = True
 
 
 def end_eviction(turn: Turn, replica: Replica) -> None:
-    """Let the request of an eviction expire, so that another database is chosen. On a node that
-    lags, it would otherwise hold up other evictions for most of a minute."""
+    """Cancel a full node's request that this database hibernates early, so that another database is
+    chosen to free a slot. On a node that lags, the request would otherwise stay valid for most of a
+    minute, and hold up that choice. An operator's request is kept."""
     if replica.sleep.idle_after:
         replica.sleep.requested_until = min(replica.sleep.requested_until, turn.now)
 
 
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
-    """Note that an eviction or an operator wants the database to hibernate, once it has been unused
-    for ``idle_after`` µs. That time is 0 only for an operator."""
+    """Note that a full node or an operator wants the database to hibernate early, as soon as it has
+    been unused for ``idle_after`` µs. Only an operator's request has the time 0. The request
+    expires after a few seconds."""
     of_eviction = overload.stretched(turn.state, limits.SLEEP_REQUEST_TTL)
     valid = limits.SLEEP_ORDER if idle_after == 0 else of_eviction
     replica.sleep.requested_until = turn.now + valid

@@ -12,9 +12,11 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
 
 
 def begin_requests(turn: Turn, replica: Replica) -> None:
-    """Let this member send its first join request at once (:mod:`protocol.membership.join`)."""
+    """Make this member begin to send join requests, the first of them at once
+    (:mod:`protocol.membership.join`)."""
     replica.membership.requests = 0
-    # The database may have shrunk since the last join order.
+    # Forget the size in the last join order, because the database may have shrunk since, and now
+    # fit on this node's disk.
     replica.membership.copy_size = 0
     turn.after("rebuild", replica.incarnation, 0)
 

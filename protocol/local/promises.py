@@ -1,7 +1,8 @@
 """A member's side of epochs: which one it has promised, and to which coordinator.
 
 A member durably promises an epoch to the *first* coordinator that requests it (P1). It *fences* an
-epoch by promising it to nobody (P3). So an epoch has at most one writer, a fenced one none (P5).
+epoch by promising it to nobody (P3). So at most one node can write the database's record in an
+epoch, and none in a fenced epoch (P5).
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ def _raise(turn: Turn, replica: Replica, epoch: int, holder: Peer) -> None:
 
 
 def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
-    """Promise ``epoch`` to ``to``, unless this or a higher epoch is taken (P1). Returns whether
-    ``to`` holds the promise, so a repeated request gets the same result."""
+    """Promise ``epoch`` to the coordinator ``to``, unless this member has already promised this or
+    a higher epoch (P1). Returns whether ``to`` now holds the promise, so a repeated request gets
+    the same result."""
     if epoch == replica.epochs.promise.epoch:
         return replica.epochs.promise.holder == to
     if epoch < replica.epochs.promise.epoch:
@@ -36,7 +38,8 @@ def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
 
 
 def fence(turn: Turn, replica: Replica, epoch: int) -> None:
-    """Promise ``epoch`` to nobody. A coordinator that held it can no longer write in it (P3)."""
+    """Promise ``epoch`` to nobody, unless a higher epoch is promised already. A coordinator that
+    held this member's promise of ``epoch`` can then no longer use it (P3)."""
     if epoch > replica.epochs.promise.epoch or (
         epoch == replica.epochs.promise.epoch and replica.epochs.promise.holder != NOBODY
     ):
@@ -58,8 +61,8 @@ def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
 def next_record(
     turn: Turn, replica: Replica, epoch: int, phase: Phase, seal: Seal | None = None
 ) -> Record | None:
-    """Return the record in another phase, written in ``epoch``, or None if that epoch is lost
-    (P5)."""
+    """Return the next version of the database's record, written in ``epoch``, with this ``phase``
+    and ``seal``. Returns None if this node may no longer write in that epoch (P5)."""
     version = next_version(turn, replica, epoch)
     return None if version is None else replica.record.at(version, phase, seal)
 

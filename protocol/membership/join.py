@@ -41,8 +41,8 @@ from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining
 
 FOREIGN = "data_foreign"
-"""The exit cause of a replica that cannot serve until an operator acts. The other members go on
-without it."""
+"""The exit cause of a replica whose data is from another major version of rqlite. It cannot serve
+until an operator acts, and the other members go on without it."""
 
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
@@ -120,15 +120,16 @@ def _send_status(turn: Turn, replica: Replica) -> None:
 
 
 def too_large(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member waits for room on its disk. A copy that has already begun
-    continues regardless."""
+    """Return whether the copy that this member needs is larger than the spare space on its disk.
+    The result is False once the copy has begun, because it then continues regardless."""
     own = replica.membership
     return not own.joining and own.copy_size > turn.state.spare(replica.incarnation)
 
 
 def _unable(turn: Turn, replica: Replica) -> bool:
-    """Return whether this node cannot take a copy now. A member that joins gets a vote, and sets
-    aside whatever data it has. On an unhealthy node it would get nothing in return (P78)."""
+    """Return whether this node cannot take a copy now, because it is unhealthy or lacks the disk
+    space. Joining gives a member a vote and sets its old data aside, which is harmful if the copy
+    then cannot be made (P78)."""
     return health.condition(turn, turn.me) is not None or too_large(turn, replica)
 
 
@@ -154,9 +155,9 @@ def _copies(turn: Turn) -> int:
 
 
 def _recent_requests(turn: Turn, replica: Replica) -> int:
-    """Return for how many other databases this node has just sent join requests. A request may cost
-    another member its vote before the order comes, so a node sends only as many requests as it can
-    make copies (P51)."""
+    """Return for how many other databases this node has just sent join requests. For each request,
+    the leader may remove another member's vote before it orders the join. So a node sends only as
+    many requests as it can make copies (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
     return sum(
         other is not replica
@@ -167,8 +168,8 @@ def _recent_requests(turn: Turn, replica: Replica) -> int:
 
 
 def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
-    """Join, if the order is for this member's latest request and matches its newest record
-    (P53)."""
+    """Start rqlited to join the Raft group, as the leader's node has ordered. The order is ignored
+    unless it answers this member's latest request, and matches its newest record (P53)."""
     replica = turn.state.replicas.get(message.record.incarnation)
     if replica is not None and started_alone(turn, replica):
         process.start_over(turn, replica)
@@ -212,8 +213,11 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
 
 
 def complete(turn: Turn, replica: Replica, applied: int) -> bool:
-    """Return whether this member may serve, after a strong read. A new copy must first have applied
-    all that the leader had applied at the join, and is polled until then (P54)."""
+    """Return whether this member, whose rqlited is ready and has ``applied`` this index, may begin
+    to serve.
+
+    A new copy must first have applied all that the leader had applied at the join, and is polled
+    until then (P54). A copy that was made without a vote is then stopped, to request one."""
     process.end_join_requests(turn, replica)
     if replica.membership.joining and applied < replica.membership.awaited:
         turn.after("reprobe", replica.incarnation, limits.REPROBE)
@@ -247,8 +251,8 @@ def forget_copy(turn: Turn, replica: Replica) -> None:
 
 
 def begin_anew(turn: Turn, replica: Replica) -> None:
-    """Forget what was known about the replicas of the old generation, because a new generation has
-    begun."""
+    """Reset this replica's state about joins and repairs, because a new generation has begun. It
+    counts as having its data only if the new record lists this node as a joined member."""
     own = replica.record.member(turn.me)
     replica.membership = MembershipState()
     turn.state.vanished.discard(replica.incarnation)
@@ -256,8 +260,8 @@ def begin_anew(turn: Turn, replica: Replica) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
-    """Note what data is left after rqlited has exited. An incomplete copy is kept. ``starting``
-    says that the process was never ready."""
+    """After rqlited has exited, decide from the cause whether the replica's data is still usable.
+    An incomplete copy is kept. ``starting`` says that the process was never ready."""
     membership.end(turn, replica)
     process.end_join_requests(turn, replica)
     # Such a failure says nothing about the replica's data. The member retries, and the other
@@ -291,7 +295,8 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
 
 
 def set_aside(turn: Turn, replica: Replica) -> None:
-    """Set diverged data aside after the exit, as if the disk was lost (P38, P54)."""
+    """Set aside a replica whose data differs from that of the others, now that its rqlited has
+    exited. The member then requests a new copy, as if its disk was lost (P38, P54)."""
     hibernation.forget_divergence(replica)
     turn.decide(
         "replica set aside",
@@ -336,7 +341,8 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed, applied_before: int)
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Nobody has responded, so repeat the join request."""
+    """Send the next join request. If the requests keep failing, or the others are no quorum without
+    this member, start rqlited on the data that it has instead."""
     if replica.membership.joining and replica.process.state == "starting":
         turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
         _send_request(turn, replica)
@@ -355,18 +361,19 @@ def on_timer(turn: Turn, replica: Replica) -> None:
         _request(turn, replica)
 
 
-# --- when the others are no quorum without this member
+# --- when the others are no quorum without this member --------------------------------------------
 
 
 def _votes(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member may have a vote, under the node id of its incomplete copy."""
+    """Return whether Raft may already count this member as a voter, although its copy is
+    incomplete. That is so if the record lists it as joined, with the join stamp of that copy."""
     own = replica.record.member(turn.me)
     return own is not None and own.raft != 0 and 0 < replica.membership.joining == own.join
 
 
 def may_start(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member would start alone, on a copy that is incomplete or seemed
-    damaged."""
+    """Return whether this member, which needs a copy, could start rqlited without a join order. It
+    could if its data only seemed damaged, or if it may have a vote with its incomplete copy."""
     return replica.membership.lost == "damaged" or _votes(turn, replica)
 
 
@@ -392,7 +399,7 @@ def start_alone(turn: Turn, replica: Replica) -> None:
 
 
 def started_alone(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member has started alone and has no leader. Only in that case is the
-    timer for join requests set while its process runs."""
+    """Return whether rqlited is starting on an incomplete copy without a join order, and still has
+    no leader. Only in that case is the timer for join requests set while the process runs."""
     requests = turn.state.timers.is_set("rebuild", replica.incarnation)
     return replica.membership.joining != 0 and replica.process.state == "starting" and requests

@@ -1,4 +1,4 @@
-"""The deadline of a start, and what follows a failed one, at a wake or after a crash.
+"""Handles a start of rqlited that is overdue or has failed, at a wake or after a crash.
 
 rqlited copies the whole database from its snapshot at each start. If the deadline interrupted that
 copy, the next start would repeat the same work. So the deadline counts from the last progress of
@@ -68,9 +68,10 @@ def _is_delayed_by_lag(turn: Turn, replica: Replica) -> bool:
 
 
 def await_leader(turn: Turn, replica: Replica) -> None:
-    """Renew the deadline of a start that only waits for its leader, given that another member
-    serves. A leader that could not reach this member for a while tries again only after a backoff,
-    which can be longer than the deadline. A restart would not shorten it."""
+    """Extend the deadline of a start that only waits to hear from its leader. The caller has
+    learned that another member serves. A leader that could not reach this member for a while tries
+    again only after a backoff, which can be longer than the deadline, and which a restart would not
+    shorten."""
     election = replica.process.election
     if election is None or not replica.starting or not replica.process.runs:
         return
@@ -86,8 +87,9 @@ def await_leader(turn: Turn, replica: Replica) -> None:
 
 
 def _keep_requesting(turn: Turn, replica: Replica) -> None:
-    """A member without data requests a copy as long as the others are awake. If they have not
-    woken, it hibernates again, so that its repair is retried later."""
+    """Handle the wake deadline of a member that has no data and is requesting a copy. It goes on as
+    long as the other members are awake. If they have not woken, it hibernates again, and its repair
+    is retried later."""
     if _nobody_woke(turn, replica) and fire(turn, replica, "wake_failed"):
         turn.decide("asleep after the others", replica, "they have not woken in time")
     else:
@@ -95,14 +97,17 @@ def _keep_requesting(turn: Turn, replica: Replica) -> None:
 
 
 def _nobody_woke(turn: Turn, replica: Replica) -> bool:
-    """Return whether the database still sleeps, and this member can do nothing about that."""
+    """Return whether the record still says that the database hibernates, and this member has no
+    data on which it could start without a leader."""
     return replica.record.phase == "hibernating" and not join.may_start(turn, replica)
 
 
 def _still_due(turn: Turn, replica: Replica) -> bool:
-    """Return whether an overdue start gets more time. rqlited replays its log before it responds,
-    and slow statements take equally long at every start. So each timeout doubles the next one, or
-    no start would ever finish. Waiting clients get an error at each deadline."""
+    """Return whether an overdue start gets more time, instead of being ended. Waiting clients get
+    an error either way.
+
+    rqlited replays its log before it responds, and slow statements take equally long at every
+    start. So each start that times out doubles the time for the next, or none might ever finish."""
     replica.process.overdue += 1
     if replica.process.state != "starting":
         return False
@@ -114,7 +119,8 @@ def _still_due(turn: Turn, replica: Replica) -> bool:
         turn,
         replica,
         "wake-timeout",
-        "too few members run, or it has a long log to apply, or hangs: each start gets more time",
+        "rqlited is still starting: too few members run, or it has a long log to apply, or hangs; "
+        "each start gets more time",
     )
     reject_waiters(turn, replica)
     turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)

@@ -1,4 +1,4 @@
-"""What a node does with its own replicas while it is unhealthy, and so that it does not become so.
+"""Handles a node's own replicas while it is unhealthy, and reserves disk space for new ones.
 
 The node deletes nothing, and keeps trying to start its replicas, because its verdict may be wrong,
 or the other members may need their votes. A replica ends only when a list of members omits it
@@ -18,8 +18,9 @@ from protocol.wire.records import Record
 
 
 def stand_back(turn: Turn, replica: Replica) -> None:
-    """Let the other members serve a client that needs this replica, if this node is unhealthy and
-    the replica's start is likely to fail."""
+    """If this node is unhealthy and the other members are a quorum, mark a replica that is not
+    serving as unusable. Its clients are then routed to the other members, instead of waiting for a
+    start that is likely to fail."""
     idle = not (replica.serving or replica.membership.lost or replica.waiters)
     if idle and health.dispensable(turn, replica.record):
         join.set_lost(turn, replica, "unhealthy")

@@ -33,7 +33,7 @@ def _group(turn: Turn, record: Record, lost: Collection[Peer]) -> Group:
 
 
 def awake(turn: Turn, replica: Replica) -> Group:
-    """Describe an awake database's group, as the Raft leader's node knows it."""
+    """Return the planner's input for an awake database, from what the Raft leader's node knows."""
     record = replica.record
     own = replica.membership
     change = replica.membership.change
@@ -64,8 +64,9 @@ def awake(turn: Turn, replica: Replica) -> Group:
 
 
 def move(turn: Turn, replica: Replica) -> RequestedMove | None:
-    """Return the move for balance that this leader is making, if any. A move gives way to every
-    repair: it applies only while all nodes concerned are healthy and stay."""
+    """Return the requested move of a replica for balancing that this leader is making, or None. A
+    move gives way to every repair: it applies only while all nodes concerned are healthy, and none
+    is being decommissioned."""
     record = replica.record
     requested = replica.membership.move
     if requested is None or requested.source not in record.members:
@@ -80,7 +81,8 @@ def move(turn: Turn, replica: Replica) -> RequestedMove | None:
 def asleep(
     turn: Turn, record: Record, absent: Collection[Peer] = (), refused: Collection[Peer] = ()
 ) -> Group:
-    """Describe a group that changes by a reconfiguration, as its coordinator knows it.
+    """Return the planner's input for a database whose members change by a reconfiguration, which
+    usually means that it hibernates.
 
     ``absent`` lists the members without a usable replica, and ``refused`` the nodes that could not
     take a copy. No offers are requested: every other host is tried, until it refuses."""
@@ -134,8 +136,9 @@ def _best(turn: Turn, group: Group, rooms: Mapping[Peer, int]) -> list[Peer]:
 
 
 def _expected(turn: Turn, replica: Replica, candidate: Peer) -> bool:
-    """Return whether a candidate may still request to join. It gets some time, because it sends no
-    request while its node copies many other databases."""
+    """Return whether a candidate for membership keeps its place, because it may still send a join
+    request. It has ``CANDIDATE_TIMEOUT`` for that, since it sends none while its node copies many
+    other databases. A dead, decommissioning or unhealthy node loses its place at once."""
     times = replica.membership.requested_at
     if candidate not in times or not liveness.is_live(turn, candidate):
         times[candidate] = turn.now
@@ -144,21 +147,23 @@ def _expected(turn: Turn, replica: Replica, candidate: Peer) -> bool:
 
 
 def _roomless(turn: Turn, replica: Replica) -> bool:
-    """Return whether no node had room a short time ago, and the same nodes are available."""
+    """Return whether the search for a new member should wait, because no node had room a short time
+    ago, and the available nodes are still the same."""
     backoff = replica.membership.offers
     same = turn.now < backoff.until and backoff.live == outsiders(turn, replica.record)
     return same and not _newly_back(turn, replica)
 
 
 def _newly_back(turn: Turn, replica: Replica) -> bool:
-    """Return whether a lost member has come back since the last search for room. Such a member does
-    not wait for the backoff, because its clients fail until it is admitted again."""
+    """Return whether a member that is due to be replaced has come back since the last search for a
+    new node. The backoff of that search then no longer applies, because the member's clients fail
+    until it is admitted again."""
     return any(member.peer not in replica.membership.returned for member in returned(turn, replica))
 
 
 def returned(turn: Turn, replica: Replica) -> list[Member]:
-    """Return the lost members that came back after their vote was removed, but before a list of
-    members omitted them."""
+    """Return the members that are due to be replaced and have lost their Raft vote, but whose nodes
+    are live and healthy again. Members that have reported that they have no data are left out."""
     back = {*health.healthy(turn, lost(turn, replica))} - replica.membership.absent
     return [
         member for member in replica.record.joined if member.peer in back & {*voteless(replica)}
@@ -169,13 +174,14 @@ def returned(turn: Turn, replica: Replica) -> list[Member]:
 
 
 def note_silence(turn: Turn) -> None:
-    """Remember since when each known node is down."""
-    silent = turn.state.down_since
+    """Record the time at which each known node was first found down, and forget it for the nodes
+    that are live again."""
+    down_since = turn.state.down_since
     for peer in turn.state.known:
         if liveness.is_live(turn, peer):
-            silent.pop(peer, None)
+            down_since.pop(peer, None)
         else:
-            silent.setdefault(peer, turn.now)
+            down_since.setdefault(peer, turn.now)
 
 
 def is_dead(turn: Turn, peer: Peer) -> bool:
@@ -203,12 +209,14 @@ def available(turn: Turn) -> tuple[Peer, ...]:
 
 
 def outsiders(turn: Turn, record: Record) -> tuple[Peer, ...]:
-    """Return the nodes that could become members."""
+    """Return the nodes that are not listed in this record, and could take a new replica of its
+    database."""
     return tuple(peer for peer in hosts(turn) if peer not in record.peers)
 
 
 def hosts(turn: Turn) -> tuple[Peer, ...]:
-    """Return the nodes on which an existing database may get a replica."""
+    """Return the nodes on which an existing database may get a replica. They are live and healthy,
+    and not syncing, on probation or being decommissioned."""
     able = [peer for peer in available(turn) if health.takes_copies(turn, peer)]
     return tuple(peer for peer in able if not maintenance.is_decommissioning(turn, peer))
 
@@ -243,8 +251,9 @@ def settled(turn: Turn, record: Record) -> bool:
 
 
 def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
-    """Return the members of an awake database that are to be replaced. Only the Raft leader's node
-    knows who has a vote."""
+    """Return the members of an awake database that are to be replaced: they are dead, or have been
+    unhealthy or without a Raft vote for too long. Only the Raft leader's node knows who has a
+    vote."""
     record = replica.record
     waiting = voteless(replica)
     waited = _waited(turn, replica)
@@ -273,8 +282,9 @@ def dead_for_most(turn: Turn, record: Record, peer: Peer) -> bool:
 
 
 def _waited(turn: Turn, replica: Replica) -> int:
-    """Return for how long a member has had no vote (µs). Only the leader's node measures this time,
-    because another node may never see that it is over."""
+    """Return for how long some member has been missing from Raft's configuration (µs), or 0. Only
+    the leader's node measures this time, because another node may never see the member regain its
+    vote."""
     _note_votes(replica)
     if not voteless(replica) or not replica.process.leader:
         return 0
@@ -283,8 +293,8 @@ def _waited(turn: Turn, replica: Replica) -> int:
 
 
 def _vote_timeout(replica: Replica, peer: Peer) -> int:
-    """Return how long a member may be without a vote (µs). A member without data gets longer, since
-    its node may have many databases to copy first."""
+    """Return how long ``peer`` may be without a Raft vote before it is replaced (µs). A member
+    without data gets longer, since its node may have many databases to copy first."""
     return limits.COPY_WINDOW if peer in replica.membership.absent else 2 * limits.JOIN_LEASE
 
 
@@ -308,8 +318,9 @@ def copy_due(turn: Turn, replica: Replica) -> bool:
 
 
 def holds_for_copy(turn: Turn, replica: Replica) -> bool:
-    """Return whether the database has woken, or a member has made progress, a short time ago. The
-    database then stays awake, because a sleep would discard a snapshot that is half received."""
+    """Return whether less than ``COPY_HOLD`` has passed since the database woke, or since a member
+    last reported progress. During that time a database with an incomplete copy stays awake, because
+    a sleep would discard a half-received snapshot."""
     since = max(replica.process.woken_at, replica.membership.progressed_at)
     return turn.now < since + limits.COPY_HOLD
 
@@ -320,9 +331,9 @@ def _joining(turn: Turn, replica: Replica) -> bool:
 
 
 def outvoted(turn: Turn, replica: Replica) -> bool:
-    """Return whether a member is back after its vote was removed, and has not been admitted again
-    yet. If the database hibernated now, all nodes would count that replica, although it is of no
-    use in a quorum."""
+    """Return whether this leader keeps the database awake for a live member that has data, but has
+    lost its Raft vote and awaits readmission. If the database hibernated now, all nodes would count
+    that replica, although it is of no use in a quorum."""
     return replica.process.leader and any(
         _waited(turn, replica) < _vote_timeout(replica, peer) + limits.COPY_HOLD
         for peer in voteless(replica)
@@ -335,7 +346,7 @@ def moved(turn: Turn, record: Record) -> list[Peer]:
     a database with one replica is left out, because nobody connects to it until the database
     grows."""
     state = turn.state
-    found = list[Peer]()
+    moved_peers = list[Peer]()
     for member in record.joined if max(record.wanted, len(record.members)) > 1 else ():
         view = state.peers.get(member.peer)
         if member.peer == turn.me:
@@ -347,13 +358,14 @@ def moved(turn: Turn, record: Record) -> list[Peer]:
         else:
             present = view.host, view.raft
         if present not in (("", 0), (member.host, member.raft)):
-            found.append(member.peer)
-    return found
+            moved_peers.append(member.peer)
+    return moved_peers
 
 
 def stranded(turn: Turn, record: Record) -> bool:
-    """Return whether the database's Raft group cannot make the change that is due. Only a
-    reconfiguration helps then, even if the database is awake."""
+    """Return whether the database needs a change of members that its Raft group cannot make: a
+    member has a new address, or too few members can run. Only a reconfiguration helps then, even if
+    the database is awake."""
     return bool(moved(turn, record)) or cannot_run(turn, record)
 
 
@@ -376,8 +388,8 @@ def cannot_run(turn: Turn, record: Record) -> bool:
 
 
 def _note_votes(replica: Replica) -> None:
-    """Reset the timeout once all members have a vote, so that the next member without a vote gets a
-    timeout of its own."""
+    """Once all members have a Raft vote, forget since when one was without it. The next member that
+    loses its vote then gets its whole timeout."""
     if replica.membership.partial_since and not voteless(replica):
         replica.membership.partial_since = 0
 
@@ -388,7 +400,8 @@ def note_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
 
 
 def note_progress(turn: Turn, replica: Replica, peer: Peer) -> None:
-    """Note that a member or a candidate is at work on its copy, so that it keeps its place."""
+    """Note that ``peer`` has reported progress with its start or its copy, which extends the
+    timeouts after which it would be replaced."""
     own = replica.membership
     own.progressed_at = turn.now
     if peer in own.requested_at:
@@ -402,6 +415,8 @@ def note_present(replica: Replica, peer: Peer) -> None:
 
 
 def note_equal(replica: Replica) -> None:
+    """Reset the count of copies that were discarded because they diverged, now that the replicas
+    were found equal."""
     replica.membership.copies_set_aside = 0
 
 

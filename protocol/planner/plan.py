@@ -42,7 +42,8 @@ class Group:
     """The placement rank of each member. Among members that are otherwise equal, the one with the
     highest rank leaves first."""
     offers: Members | None = None
-    """The nodes that have room, the best first. It is None if no offers have been requested yet."""
+    """The other nodes that have room for a replica, the best first. This is None if no offers have
+    been requested yet."""
 
     # These fields describe a running Raft group, which changes by joining.
     joins: bool = True
@@ -52,12 +53,14 @@ class Group:
     voteless: Collection[Peer] = ()
     """Members that are missing from Raft's configuration."""
     candidates: Members = ()
-    """The candidates that are still expected to send a join request."""
+    """The nodes that the record lists as candidates for membership, and that are still expected to
+    send a join request."""
     request: Member | None = None
     """The replica whose join request is being handled, with its new address."""
     may_recruit: bool = True
     may_hand_over: bool = True
-    """Each of these two flags is false during the backoff after a failed attempt of its kind."""
+    """``may_recruit`` is false during the backoff after a search in which no node had room, and
+    ``may_hand_over`` during the backoff after an attempt to hand over the leadership."""
 
     # This field describes a group that changes by a reconfiguration.
     moved: bool = False
@@ -77,7 +80,8 @@ class Plan:
     action: Literal["recruit", "replace", "add", "remove", "keep"]
     leaver: Peer = ""
     new_nodes: Members = ()
-    """One node for each vacant place, as far as there are nodes, the best first."""
+    """The nodes that should become members, the best first. There is at most one for each vacant
+    place."""
 
 
 def plan(group: Group) -> Plan:
@@ -141,8 +145,8 @@ def settled(group: Group) -> bool:
 
 
 def staying(group: Group, without: Collection[Peer]) -> int:
-    """Return how many members stay for good. A decommissioned member counts as staying until
-    another node can join."""
+    """Return how many joined members the database keeps, not counting those in ``without``. Members
+    that are being decommissioned are not counted either, unless no successor could join now."""
     kept = [member.peer for member in group.record.joined if member.peer not in without]
     leaving = sum(peer in group.decommissioning for peer in kept)
     return len(kept) - (leaving if leaving and (not group.joins or _can_grow(group)) else 0)

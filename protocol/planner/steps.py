@@ -85,7 +85,8 @@ def next_step(group: Group, epoch: int = 0) -> Step | None:
 
 
 def _unfinished(group: Group) -> bool:
-    """Return whether a member has no vote, so that the record has to keep its candidate."""
+    """Return whether an earlier change is unfinished, which shows in a member that has no vote in
+    Raft. The record then has to keep its candidate."""
     return bool(group.voteless)
 
 
@@ -116,8 +117,9 @@ def _remove(group: Group, peer: Peer) -> Step | None:
 
 
 def _copying(group: Group, after: Record) -> bool:
-    """Return whether a member that stays lacks its vote or its data. The member that leaves does
-    not count, because an earlier attempt may have removed its vote already."""
+    """Return whether a member that stays in the record ``after`` a removal still lacks its vote or
+    its data, so that the removal has to wait. The member that leaves does not count, because an
+    earlier attempt may have removed its vote already."""
     stay = {member.peer for member in after.joined}.difference(group.lost)
     return not stay.isdisjoint([*group.voteless, *group.dataless])
 
@@ -127,24 +129,24 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
     node id, unless its snapshot transfer has started, since it may then have voted under its
     current id. A candidate may have a new address, because it never was a voter."""
     record = group.record
-    own = group.record.member(request.peer)
-    if own is None:
+    listed = group.record.member(request.peer)
+    if listed is None:
         return None
-    begun = request.join == own.join != 0 and (request == own or not own.raft)
+    begun = request.join == listed.join != 0 and (request == listed or not listed.raft)
     joiner = request if begun else evolve(request, join=epoch)
     after = quorum_of = record.of(_with_joiner(group, joiner))
     # The group does not grow, so the quorum is counted without the joining member.
     if len(after.joined) <= max(2, len(record.joined)):
         quorum_of = record.of(tuple(member for member in after.members if member != joiner))
-    if not own.raft and _too_early(group, quorum_of):
+    if not listed.raft and _too_early(group, quorum_of):
         return None
     if joiner not in after.members:
         if _unfinished(group):
             return None
-        return Step("nominate", after.members, quorum_of=quorum_of, leaver=own.peer)
+        return Step("nominate", after.members, quorum_of=quorum_of, leaver=listed.peer)
     if not begun and _copies_first(record):
-        return Step("admit", record.members, (record.node_id(own),), quorum_of, joiner)
-    if len(after.joined) != 2 and not enough({*group.live} - {own.peer}, after):
+        return Step("admit", record.members, (record.node_id(listed),), quorum_of, joiner)
+    if len(after.joined) != 2 and not enough({*group.live} - {listed.peer}, after):
         # No majority could store this list of members.
         return None
     left = [member for member in record.members if member not in after.members]
@@ -152,14 +154,14 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
         *(record.node_id(member) for member in left),
         *stray_voters(after, group.voters),
     }
-    leaver = next((member.peer for member in left if member != own), "")
+    leaver = next((member.peer for member in left if member != listed), "")
     return Step("admit", after.members, tuple(sorted(voters)), quorum_of, joiner, leaver)
 
 
 def _too_early(group: Group, quorum_of: Record) -> bool:
-    """Return whether a candidate has to wait for a member that lacks its vote. Replicas join one at
-    a time, so a candidate's failing attempts could otherwise keep out for ever the member whose
-    vote those attempts need."""
+    """Return whether a candidate must wait with its join, because the quorum of ``quorum_of`` needs
+    a member that first has to regain its vote. Replicas join one at a time, so the candidate's
+    failing attempts could otherwise keep that member out for ever."""
     voting = [member.peer for member in group.record.joined if member.peer not in group.voteless]
     return bool(group.voteless) and not enough(voting, quorum_of)
 
@@ -175,13 +177,13 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
     """Return the list of members once ``joiner`` has joined. A candidate takes a dead member's slot
     before a free slot, because the quorum would otherwise grow while no more members are live."""
     record = group.record
-    member = record.counts(joiner.peer)
+    is_member = record.counts(joiner.peer)
     others = tuple(listed for listed in record.members if listed.peer != joiner.peer)
     lost = [listed.peer for listed in others if listed.peer in group.lost]
     dead = first_to_leave(group, lost)
-    if dead and not member:
+    if dead and not is_member:
         return tuple(joiner if listed.peer == dead else listed for listed in others)
-    if not member and staying(group, ()) >= record.wanted:
+    if not is_member and staying(group, ()) >= record.wanted:
         # No slot is free, so the candidate leaves, unless it can finish an interrupted replacement.
         removed = _half_replaced(group)
         return tuple(joiner if listed.peer == removed else listed for listed in others)
@@ -193,9 +195,11 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
 
 
 def _half_replaced(group: Group) -> Peer:
-    """Return a member whose vote was removed for a replacement, or "". Its node may have recovered
-    since, but it would need a new copy just as the candidate does. A member without data is left
-    out, because it may be about to join, and a surplus member needs no successor."""
+    """Return a member whose vote was removed by an interrupted replacement, or "". The candidate
+    takes its place, since that member would need a new copy too, even if its node has recovered.
+
+    A member without data is left out, because it may be about to join. The result is also "" if the
+    database has more members than it should, because nobody then needs a successor."""
     if len(group.record.joined) > group.record.wanted:
         return ""
     return first_to_leave(group, (peer for peer in group.voteless if peer not in group.dataless))

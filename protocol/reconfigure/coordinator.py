@@ -51,8 +51,8 @@ from protocol.wire.messages import (
 from protocol.wire.records import Generation, Origin, Position, Record, Version, enough
 
 FINISH: Final = Goal()
-"""The goal of merely finishing a reconfiguration: the same members continue from the end of the
-log."""
+"""The goal of a reconfiguration that only has to be finished: the next generation has the same
+members, and continues from the end of the log."""
 
 Response = PrefetchResponse | FenceResponse | AcceptResponse
 
@@ -106,7 +106,8 @@ def _may_coordinate(turn: Turn, replica: Replica) -> bool:
 
 
 def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, until: int) -> None:
-    """Begin a recovery. The members that are left stay, and live nodes fill the other places."""
+    """Begin the recovery of a database that has lost its majority. The members that are not retired
+    stay, and healthy nodes fill the other places."""
     state = turn.state
     members = survivors(turn, record)
     rooms = {
@@ -133,12 +134,12 @@ def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
     fence.await_coordinator(turn, replica)
     if turn.now >= replica.fence.waits_since + turn.state.config.wake_deadline:
         cause = replica.fence.failure or "too few of its members have responded"
-        then = "if half of its members are gone or have lost their data, run torpor recover"
-        detail = f"its reconfiguration is not finished: {cause}; {then}"
+        advice = "if half of its members are gone or have lost their data, run torpor recover"
+        detail = f"its reconfiguration is not finished: {cause}; {advice}"
         set_error(turn, replica, "members-unheard", detail)
         reject_waiters(turn, replica)
     if _may_coordinate(turn, replica):
-        turn.decide("reconfiguration resumed", replica, "its coordinator is not heard of", "H4")
+        turn.decide("reconfiguration resumed", replica, "its coordinator has not responded", "H4")
         work = _new_round(turn, replica.record, FINISH, "", 0)
         _fire(turn, work, "propose")
         _request_epoch(turn, work)
@@ -183,7 +184,8 @@ def end(turn: Turn, incarnation: str) -> None:
 
 
 def on_record(turn: Turn, record: Record) -> None:
-    """End the round if another coordinator has published a successor."""
+    """End this node's reconfiguration of the database if the record has another generation, which
+    means that another coordinator has finished one."""
     work = turn.state.reconfigurations.get(record.incarnation)
     if work is not None and work.record.generation.number != record.generation.number:
         end(turn, record.incarnation)
@@ -204,8 +206,8 @@ def _fail(turn: Turn, work: ReconfigurationRound, because: str, problem: Problem
 
 
 def _abandoned(turn: Turn, work: ReconfigurationRound) -> bool:
-    """Return whether the operator may already have got a timeout. A restore must not surprise them
-    by taking effect later."""
+    """Return whether the operator who requested this reconfiguration may already have got a
+    timeout. The restore or recovery must then not take effect later."""
     return work.requester != "" and turn.now > work.until
 
 
@@ -226,9 +228,9 @@ def on_response(turn: Turn, sender: Peer, message: Response) -> None:
 def _on_late_fence(
     turn: Turn, work: ReconfigurationRound, sender: Peer, message: FenceResponse
 ) -> None:
-    """Count a member that is fenced late. A busy rqlited may stop only when it is killed, which can
-    be after the successor was chosen. Once all members have stopped, the coordinator need not wait
-    for a leader's lease to expire."""
+    """Count a member that reports its stop only after the successor was chosen, as a busy rqlited
+    may that has to be killed. Once all members have stopped, the coordinator need not wait for a
+    leader's lease to expire."""
     if work.stage == "accepting" and not message.rejected:
         del work.unfenced[sender]
         if not work.unfenced:
@@ -246,7 +248,8 @@ def on_reconfiguring(turn: Turn, _sender: Peer, message: Reconfiguring) -> None:
 
 
 def on_timer(turn: Turn, incarnation: str) -> None:
-    """Go on without the nodes that are slow, if possible. Otherwise repeat the requests."""
+    """Continue a reconfiguration without the nodes that have not responded, if the others suffice.
+    Otherwise repeat the requests, or fail at the stage's deadline."""
     work = turn.state.reconfigurations[incarnation]
     record = turn.state.records.get(incarnation)
     if record is None or record.phase == "quarantined" or turn.state.syncing:
@@ -294,9 +297,10 @@ def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
 
 
 def _prefetched(turn: Turn, record: Record, goal: Goal) -> Generation | None:
-    """Return the generation whose origin can be fetched before the fence, while clients are still
-    served. If only the members change, that origin is the last position that this node knows. The
-    old members fetch it too, which shows that they can accept the successor."""
+    """Return the generation whose origin the nodes should fetch before the fence, while clients are
+    still served, or None if there is nothing to fetch. If only the members change, that origin is
+    the last position that this node knows. The old members fetch it too, which shows that they can
+    accept the successor."""
     generation = record.generation
     replica = turn.state.replicas.get(record.incarnation)
     if goal.recovers or successor.stays_in_bucket(record, goal):
@@ -317,42 +321,50 @@ def _sources(work: ReconfigurationRound, first: tuple[Peer, ...] = ()) -> tuple[
 
 
 def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
-    """Go on to the fence only if the reconfiguration can be expected to finish, because a fence is
-    never taken back."""
+    """Decide from the responses to the prefetch whether to go on, wait or fail. The reconfiguration
+    goes on only if it can be expected to finish, because the fence that follows stops the
+    generation for good."""
     goal = work.goal
-    got = {
+    responses = {
         peer: response
         for peer, response in work.responses.items()
         if isinstance(response, PrefetchResponse)
     }
-    work.offers = {peer: response.offer for peer, response in got.items() if not response.error}
-    witnesses = {peer for peer in work.offers if got[peer].has_log}
-    # Raft cannot reach a log at a new address (P79). A member without one can simply join there.
-    old = [listed for listed in work.record.joined if listed.peer in witnesses]
+    work.offers = {
+        peer: response.offer for peer, response in responses.items() if not response.error
+    }
+    with_log = {peer for peer in work.offers if responses[peer].has_log}
+    # If a member with a log has a new address, Raft cannot reach it, so even an awake database is
+    # stopped for the change (P79). A member without a log can simply join from its new address.
+    old = [listed for listed in work.record.joined if listed.peer in with_log]
     moved = any(work.offers[member.peer].address != member.address for member in old)
     work.interrupts |= bool(goal.members) and moved
     if _abandoned(turn, work):
         _fail(turn, work, "its requester no longer waits", None)
     elif goal.recovers:
-        _force(turn, work, witnesses, complete)
-    elif not work.interrupts and any(response.awake for response in got.values()):
+        _force(turn, work, with_log, complete)
+    elif not work.interrupts and any(response.awake for response in responses.values()):
         # Wait for all responses before giving up. A member that has moved is the last to respond,
         # because it has writes to fetch.
         if complete:
             _fail(turn, work, "it is awake", None)
-    elif _can_finish(turn, work, witnesses, not any(response.awake for response in got.values())):
+    elif _can_finish(
+        turn, work, with_log, not any(response.awake for response in responses.values())
+    ):
         _fire(turn, work, "propose")
         _request_epoch(turn, work)
     elif complete:
         errors = [
-            f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
+            f"{peer}: {response.error}"
+            for peer, response in sorted(responses.items())
+            if response.error
         ]
-        few = f"only {', '.join(sorted(witnesses)) or 'none'} of its members can take part"
+        too_few = f"only {', '.join(sorted(with_log)) or 'none'} of its members can take part"
         problem = "rejected" if errors else "members-unheard"
-        _fail(turn, work, f"nothing was changed: {errors[0] if errors else few}", problem)
+        _fail(turn, work, f"nothing was changed: {errors[0] if errors else too_few}", problem)
 
 
-def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], asleep: bool) -> bool:
+def _can_finish(turn: Turn, work: ReconfigurationRound, with_log: set[Peer], asleep: bool) -> bool:
     record = work.record
     members = work.goal.members or tuple(listed.peer for listed in record.joined)
     ready = [peer for peer in members if peer in work.offers]
@@ -360,7 +372,7 @@ def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], as
     never_ran = replica is not None and bootstrap.pending(replica)
     idle = asleep and (record.seal is not None or never_ran)
     return (
-        successor.stop_it(record, witnesses, turn.state.retired, idle)
+        successor.stop_it(record, with_log, turn.state.retired, idle)
         and 2 * len(ready) > len(members)
         and all(peer in ready for peer in _required(turn, record, work.goal.members))
     )
@@ -375,11 +387,11 @@ def _required(turn: Turn, record: Record, members: tuple[Peer, ...]) -> tuple[Pe
     return (*epochs.live(turn, members), *(peer for peer in members if not record.counts(peer)))
 
 
-def _force(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], complete: bool) -> None:
+def _force(turn: Turn, work: ReconfigurationRound, with_log: set[Peer], complete: bool) -> None:
     """Fence for a recovery, but only once every surviving member has responded. A member that has
     not responded may have the newest writes, or be part of a majority."""
-    if enough(witnesses, work.record):
-        detail = f"it needs no recovery: {', '.join(sorted(witnesses))} have its data"
+    if enough(with_log, work.record):
+        detail = f"it needs no recovery: {', '.join(sorted(with_log))} have its data"
         _fail(turn, work, detail, "bad-request")
     elif complete and work.responses.keys() >= {*survivors(turn, work.record)}:
         _fire(turn, work, "force")
@@ -444,14 +456,14 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     record = work.record
     goal = work.goal
     state = turn.state
-    got = {
+    responses = {
         peer: response
         for peer, response in work.responses.items()
         if isinstance(response, FenceResponse)
     }
-    got = {peer: response for peer, response in got.items() if not response.rejected}
+    responses = {peer: response for peer, response in responses.items() if not response.rejected}
     counted = {
-        peer: response for peer, response in got.items() if response.has_log or goal.recovers
+        peer: response for peer, response in responses.items() if response.has_log or goal.recovers
     }
     idle = successor.dormant(record, successor.newest(counted.values())) and not goal.recovers
     if goal.recovers:
@@ -462,7 +474,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         return
     epoch = (
         work.epoch
-        or max([record.version.epoch, *(response.promised for response in got.values())]) + 1
+        or max([record.version.epoch, *(response.promised for response in responses.values())]) + 1
     )
     version = Version(record.generation.number + 1, epoch, 0, state.store)
     stores = _newest_stores(turn)
@@ -477,11 +489,13 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         chosen = successor.choose(record, goal, work.offers, stores, counted.values(), version)
     if chosen is None or not chosen.members:
         detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
-        _fail(turn, work, detail if chosen is None else "no node takes it", "rejected")
+        _fail(turn, work, detail if chosen is None else "no node can host it", "rejected")
         return
-    work.unfenced = {listed.peer: work.token for listed in record.joined if listed.peer not in got}
+    work.unfenced = {
+        listed.peer: work.token for listed in record.joined if listed.peer not in responses
+    }
     work.not_before = _lease_ends(turn) if work.unfenced and not idle else 0
-    newest_first = sorted(got, key=lambda peer: got[peer].end or (), reverse=True)
+    newest_first = sorted(responses, key=lambda peer: responses[peer].end or (), reverse=True)
     work.successor = chosen
     _fire(turn, work, "choose")
     work.deadline = max(work.deadline, work.not_before + limits.RECONFIGURE_WINDOW)
@@ -492,6 +506,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
 
 
 def _newest_stores(turn: Turn) -> dict[Peer, str]:
+    """Return the id of each node's newest store, as far as this node knows."""
     stores = {peer: row.store for peer, row in turn.state.nodes.items()}
     return {**stores, turn.me: turn.state.store}
 
@@ -501,27 +516,32 @@ def _lease_ends(turn: Turn) -> int:
     return turn.now + limits.LEASE
 
 
-def _chosen(work: ReconfigurationRound, got: dict[Peer, AcceptResponse]) -> bool:
+def _chosen(work: ReconfigurationRound, responses: dict[Peer, AcceptResponse]) -> bool:
+    """Return whether a majority of the old members has accepted the successor. A recovery needs
+    none."""
     return work.goal.recovers or enough(
-        [peer for peer, response in got.items() if response.accepted], work.record
+        [peer for peer, response in responses.items() if response.accepted], work.record
     )
 
 
-def _held(chosen: Record, got: dict[Peer, AcceptResponse]) -> bool:
-    return enough([peer for peer, response in got.items() if response.holds], chosen)
+def _held(chosen: Record, responses: dict[Peer, AcceptResponse]) -> bool:
+    """Return whether a majority of the successor's members has its origin, and can bootstrap it."""
+    return enough([peer for peer, response in responses.items() if response.holds], chosen)
 
 
 def _publish(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
     chosen = work.successor
     assert chosen is not None
-    got = {
+    responses = {
         peer: response
         for peer, response in work.responses.items()
         if isinstance(response, AcceptResponse)
     }
-    if not (_chosen(work, got) and _held(chosen, got)):
+    if not (_chosen(work, responses) and _held(chosen, responses)):
         errors = [
-            f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
+            f"{peer}: {response.error}"
+            for peer, response in sorted(responses.items())
+            if response.error
         ]
         if complete and errors:
             _fail(turn, work, errors[0], "rejected" if work.goal.recovers else None)

@@ -29,8 +29,8 @@ from protocol.wire.rows import EpochPromise
 
 
 def on_generation(turn: Turn, replica: Replica) -> None:
-    """Handle a record of a later generation. The rows of the old generation are erased in the same
-    step that stores this record."""
+    """Handle a record whose generation is later than the replica's. Decide whether this member may
+    bootstrap the new one, and erase the old one's rows in the same step that stores the record."""
     record = replica.record
     fence = replica.fence
     if bootstrap.invited(turn, record):
@@ -56,7 +56,8 @@ def on_generation(turn: Turn, replica: Replica) -> None:
 
 
 def may_bootstrap(turn: Turn, successor: Record) -> bool:
-    """Return whether this node would bootstrap this successor, once it is published."""
+    """Return whether this node will be allowed to bootstrap the generation of ``successor``, once
+    that record is published."""
     own = successor.member(turn.me)
     incarnation = successor.incarnation
     intact = incarnation in turn.state.replicas and rollback.may_promise(turn, incarnation)
@@ -99,8 +100,9 @@ def on_synced(turn: Turn) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """Do what the record's fence and generation demand. This is also called after the process has
-    exited."""
+    """Stop the replica if its generation has ended. Once its rqlited has exited, resume the replica
+    in the next generation if there is one, and read the end of its log for any coordinator that
+    waits for it. So this is also called after the exit."""
     if not replica.ended or replica.discard:
         return
     if fire(turn, replica, "fence"):
@@ -124,9 +126,10 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def has_stopped(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member's rqlited has exited, and none of its workers has a lease (P80).
-    If a worker has not acknowledged its closed gate, :func:`follow` runs again when the lease ends.
-    The coordinator waits for the leases only of members that do not respond."""
+    """Return whether this member serves nothing any more: its rqlited has exited, and none of its
+    workers has a read lease (P80). If only a lease is left, a timer runs :func:`follow` when it
+    ends. The coordinator relies on this, and waits for the leases only of members that do not
+    respond."""
     if replica.process.state != "none":
         return False
     if lease.promised_to(turn, replica) == turn.me:
@@ -179,7 +182,8 @@ def _resume(turn: Turn, replica: Replica) -> None:
 
 
 def fetch_generation(turn: Turn, record: Record, task: Task) -> None:
-    """Fetch the origin of the record's own generation, in order to link it into the history."""
+    """Fetch the origin of the record's current generation for this task, so that the local history
+    can record where that generation begins."""
     task.waits = "generation"
     task.number = record.generation.number
     sources = tuple(peer for peer in record.peers if peer != turn.me)

@@ -47,7 +47,8 @@ def _current(turn: Turn, sender: Peer, message: Request) -> Record | None:
 
 
 def _is_new(turn: Turn, sender: Peer, message: Request) -> bool:
-    """Return whether a task has to begin for this request."""
+    """Return whether this request needs a new task: it is about the current generation, and no task
+    for it is running. If one is, notify the coordinator that the work goes on."""
     if _current(turn, sender, message) is None:
         return False
     incarnation = message.record.incarnation
@@ -59,7 +60,8 @@ def _is_new(turn: Turn, sender: Peer, message: Request) -> bool:
 
 
 def on_coordinator(turn: Turn, incarnation: str) -> None:
-    """Note that a coordinator is at work, so that this member does not take over."""
+    """Postpone this fenced member's takeover of the reconfiguration, because a message shows that
+    its coordinator is still at work."""
     replica = turn.state.replicas.get(incarnation)
     if replica is not None and replica.record.fenced:
         fence.await_coordinator(turn, replica)
@@ -141,7 +143,9 @@ def on_fence(turn: Turn, sender: Peer, message: FenceRequest) -> None:
     task = Task(message.record.incarnation, sender, message)
     replica = turn.state.replicas.get(task.incarnation)
     if replica is not None and message.links and bootstrap.pending(replica):
-        # The end will be the generation's first position, which only its link provides.
+        # This member has never run the generation, so it will report the generation's first
+        # position as the end of its log. Its history has that position only once the origin is
+        # fetched.
         fence.fetch_generation(turn, replica.record, task)
     else:
         _read_after_exit(turn, fence.add_task(turn, task), task)
@@ -210,8 +214,9 @@ def on_accept(turn: Turn, sender: Peer, message: AcceptRequest) -> None:
 
 
 def _needs_files(successor: Record) -> bool:
-    """Return whether a node must fetch the successor's files before it accepts. A node accepts only
-    what it could publish alone, because the other nodes may be dead by then (H6)."""
+    """Return whether a node must fetch the origin of ``successor`` before it accepts it, which it
+    must unless the database is evicted to the bucket. A node accepts only what it could publish
+    alone, because the other nodes may be dead by then (H6)."""
     return not successor.generation.evicted
 
 
@@ -249,13 +254,14 @@ def on_fetched(turn: Turn, fetched: Fetched) -> None:
     elif _current(turn, task.coordinator, task.message) is not None:
         _read_after_exit(turn, fetched.request, task)
     else:
-        # The process may be the next generation's by now, and no fence waits for its exit.
+        # The generation has changed, so any running rqlited may belong to the next one. Do not wait
+        # for its exit.
         del turn.state.tasks[fetched.request]
 
 
 def _link(turn: Turn, task: Task, error: str) -> None:
-    """Link the fetched generation into the history. If the fetch has failed, the member fetches
-    again before its first start."""
+    """Record in the local history that the current generation begins, now that its origin is
+    fetched. If the fetch has failed, the member fetches again before its first start."""
     replica = turn.state.replicas.get(task.incarnation)
     if replica is None or replica.discard or replica.record.generation.number != task.number:
         return

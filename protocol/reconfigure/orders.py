@@ -3,7 +3,10 @@
     the operator's node   repeats its request until the record has a receipt with the order's key
     the coordinator       checks that the operator still waits, as for a drop, and begins
 
-The receipt is part of the successor, so the key and the restore take effect together."""
+The receipt is part of the successor, so the key and the restore take effect together.
+
+Each confirmation that the operator still waits is valid for ``DROP_FRESH``. It is called a *lease*
+here, and a coordinator begins nothing without one."""
 
 from __future__ import annotations
 
@@ -32,9 +35,9 @@ def on_restore(turn: Turn, order: Restore) -> None:
 
 
 def on_recover(turn: Turn, order: Recover) -> None:
-    """Begin an operator's recovery. A record from the bucket is merged like a late message, so a
-    drop stays in force. But that record must not take the name from a database that is in use
-    (P15)."""
+    """Begin an operator's recovery. The order may bring a record from the bucket, which is merged
+    like a late message, so a dropped database stays dropped. The order is rejected if another
+    database has the name by now (P15)."""
     state = turn.state
     record = order.record
     if record is not None and record.incarnation not in state.records:
@@ -83,9 +86,10 @@ def _objection(turn: Turn, record: Record, goal: Goal) -> tuple[Problem, str] | 
 
 
 def recoverer(state: NodeState, record: Record) -> Peer:
-    """Return the only node that may recover the database, so that two operators cannot begin two
-    successors. The choice changes only when a node is retired, or joins (P68). Nodes do join while
-    a cluster is restored, so in that case the founder is chosen."""
+    """Return the only node that may coordinate a recovery of the database, so that two operators
+    cannot begin two successors (P68). It is the lowest member that is not retired, or else the
+    lowest known node. A database of a restored cluster that has no members yet uses the cluster's
+    founder, because nodes are still joining."""
     if not record.members and record.version.writer not in state.retired:
         return record.version.writer
     return min({member.peer for member in record.joined} - state.retired or state.known)
@@ -112,9 +116,9 @@ def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -
 
 
 def on_check(turn: Turn, sender: Peer, message: RestoreCheck) -> None:
-    """Confirm to a coordinator that the operator is still waiting, but only if the coordinator's
-    lease ends before the operator gets a timeout. A fetch can take any time, so a coordinator that
-    is at work extends the deadline."""
+    """Confirm to a coordinator that the operator is still waiting, but only if that confirmation
+    expires before the operator gets a timeout. A fetch can take any time, so the operator's
+    deadline is extended while the coordinator reports progress."""
     restoring = turn.state.restoring.get(f"{message.incarnation}/{message.key}")
     if restoring is None or restoring.failure is not None:
         return
@@ -146,9 +150,11 @@ def on_timer(turn: Turn, name: str) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: RestoreFailed) -> None:
-    """Note that a coordinator has failed. Another coordinator may have a lease, or this one may
-    still receive one. So the operator is answered only when all leases have expired, and the answer
-    says that nothing was changed only if no other node had a lease."""
+    """Note that a coordinator has given up the restore or recovery.
+
+    Another coordinator may still act on a confirmation that the operator waits, or this one may yet
+    receive one. So the operator is answered only when all confirmations have expired, and gets this
+    failure only if no other coordinator had one."""
     name = f"{message.incarnation}/{message.key}"
     restoring = turn.state.restoring.get(name)
     if restoring is not None and restoring.failure is None:

@@ -8,7 +8,8 @@ and runs a few reconfigurations at a time. After a failure it tries another node
 The coordinator cannot see that a live member has lost its replica, so that member reports it.
 
 The next generation also has the members' present addresses (P79). That needs no Raft quorum, so it
-is done for an awake database too if it is *stranded*: its clients wait, as during a restore.
+is also done for an awake database that is *stranded*, which means that its Raft group cannot make
+the change itself. Its clients wait meanwhile, as during a restore.
 
 See ``specs/design/membership.md#repair-without-a-wake``.
 """
@@ -34,8 +35,9 @@ from protocol.wire.records import Record
 
 
 def poll(turn: Turn) -> bool:
-    """Queue the databases to repair anew, and report this node's own missing replicas. Returns
-    whether there is work."""
+    """Rebuild the queue of databases that need a reconfiguration, begin the first ones, and report
+    this node's own missing replicas. Returns whether there is work, so that the caller polls again
+    soon."""
     turn.state.repair_queue = [*islice(_candidates(turn), limits.REPAIR_SCAN)][::-1]
     queued = bool(turn.state.repair_queue)
     advance(turn)
@@ -96,6 +98,8 @@ def _sleeps(replica: Replica) -> bool:
 
 
 def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
+    """Return the members that the database should have next, or an empty tuple if no change is
+    possible or needed, or another node coordinates it."""
     if epochs.coordinator(turn, replica) != turn.me:
         return ()
     own = replica.membership
@@ -128,8 +132,8 @@ def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -
 
 
 def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
-    """Handle the end of a repair. If it has failed, try again without the nodes that refused, or
-    else after a backoff."""
+    """Handle the end of a reconfiguration that was to change a database's members. If it has
+    failed, try again without the nodes that could not fetch the data, or else after a backoff."""
     replica = turn.state.replicas.get(work.record.incarnation)
     if replica is None or replica.record.generation != work.record.generation:
         return
@@ -154,9 +158,9 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
 
 
 def _wake(turn: Turn, replica: Replica) -> None:
-    """Wake a database whose sleep is not reached by any member's history. That happens if the
-    members' disks were full, or all members died before they had archived the log. Only the Raft
-    directories have the data then, so the database is repaired by a join."""
+    """Wake a database so that it can be repaired by a join, because no member's archived history
+    has all writes up to its sleep. That happens if the members' disks were full, or all members
+    died before they had archived the log. Only the Raft directories have the data then."""
     if (
         _sleeps(replica)
         and admission.has_slack(turn)
@@ -170,10 +174,10 @@ def _wake(turn: Turn, replica: Replica) -> None:
 
 
 def _report_missing(turn: Turn) -> bool:
-    """Notify the other members of the hibernating databases whose data this node lacks, because it
-    has lost its disk or a directory, or its copy was not complete. A report may be lost, or its
-    receiver may restart, so reports are repeated with a backoff. Returns whether more reports are
-    due."""
+    """For each hibernating database whose data this node should have but lacks, report that to the
+    other members. The node may have lost its disk or a directory, or its copy was not complete. A
+    report may be lost, or its receiver may restart, so reports are repeated with a backoff. Returns
+    whether more reports are due."""
     state = turn.state
     reports = 0
     for incarnation in sorted(state.incomplete | state.vanished):

@@ -39,18 +39,19 @@ def accepted(responses: Collection[FenceResponse]) -> Record | None:
 
 
 def dormant(record: Record, end: LogEnd | None) -> bool:
-    """Return whether a majority's newest log shows that no leader was elected since a sealed sleep,
-    or ever. The log shows that because a leader commits an entry before it serves or changes the
-    voters."""
+    """Return whether no leader has been elected since the database's sealed sleep, or ever in this
+    generation. ``end`` is the end of the newest log among a majority. It shows that, because a
+    leader commits an entry before it serves or changes the voters."""
     return end is not None and (
         not end.term or (record.seal is not None and end.index <= record.seal.applied)
     )
 
 
 def stop_it(record: Record, peers: Collection[Peer], retired: Collection[Peer], idle: bool) -> bool:
-    """Return whether these members intersect every Raft quorum. With five members a majority may
-    not do so, because some members may have lost their vote. If the database is ``idle``, any
-    majority is enough."""
+    """Return whether fencing ``peers`` stops the database, because every possible Raft quorum
+    includes one of them or a retired node. With five members a majority may not be enough, because
+    some members may have lost their vote. It is enough if the database is ``idle``, which means
+    that no leader has run since its seal, or ever."""
     return enough(peers, record) and (
         idle or drop_quorum.none_could_serve(record, {*peers, *retired})
     )
@@ -80,13 +81,16 @@ def choose(
 
 
 def overtaken(expected: Position | None, end: Position) -> bool:
-    """Return whether a conditional restore would overwrite an entry that its requester has not
-    seen. This is decided here, because further entries can commit until the fence."""
+    """Return whether the log, which ends at ``end``, has grown beyond the position that a
+    conditional restore ``expected``. The restore would then overwrite an entry that its requester
+    has not seen. This is decided only after the fence, because entries can commit until then."""
     return expected is not None and end > expected
 
 
 def stays_in_bucket(record: Record, goal: Goal) -> bool:
-    """Return whether the successor is evicted, provided that no member has bootstrapped (H7)."""
+    """Return whether the next generation should have its data only in the bucket: the goal is an
+    eviction or the database is evicted already, and nothing is restored. That applies only if no
+    member has bootstrapped the current generation (H7)."""
     return goal.origin is None and (goal.evict or record.generation.evicted)
 
 
@@ -113,7 +117,8 @@ def recover(
             end = LogEnd(bucket.generation, 0, bucket.index)
         if end is None:
             return None
-        # The databases of a restored cluster serve before all of them are downloaded.
+        # A database of a restored cluster stays in the bucket at first, so that the cluster can
+        # serve before all its databases are downloaded.
         evicted = record.generation.evicted and not record.members
         generation = evolve(_after(record, end, None, number), evicted=evicted)
     version = version._replace(generation=number)

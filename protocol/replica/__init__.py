@@ -7,5 +7,5 @@
 - ``handover`` passes the leadership to another member while no transaction is open.
 - ``pause`` stops the rqlited of a leader that nobody uses, and checks its followers.
 - ``archive`` decides when the replica's log is archived and uploaded.
-- ``orphans`` clears data that belongs to no replica.
+- ``orphans`` sets aside data on the disk that belongs to no replica.
 """

@@ -6,10 +6,10 @@ on the client's node, before it has changed anything (:mod:`protocol.serve.room`
 admitted, all members start at once. Other starts, such as those after a restart of the node, run
 ``Config.starts`` at a time, beginning with the application that has the fewest queued.
 
-A node runs at most ``max_databases`` rqlited processes. To make room, it requests the sleep of the
-database that has been idle longest. The members vote as usual, so a database that is in use on any
-node stays awake. A hibernation takes longer than a wake, so the node does that in advance, and
-keeps a few *spare* slots free.
+A node runs at most ``max_databases`` rqlited processes, each of which takes a *slot*. To make room,
+it *evicts* the database that has been idle longest, by requesting its sleep. The members vote as
+usual, so a database that is in use on any node stays awake. A hibernation takes longer than a wake,
+so the node evicts in advance, and keeps a few *spare* slots free.
 
 The wake of a large database costs more, so its idle time counts only after a *grace period*
 (:func:`grace_period`). That holds both for its own timeout and for an eviction.
@@ -39,7 +39,9 @@ from protocol.wire.records import Preference, Record
 
 
 def has_slack(turn: Turn) -> bool:
-    """Return whether a background start would delay no start that a client waits for."""
+    """Return whether this node has capacity for background work, such as a wake that no client
+    waits for. It has if its running and queued starts are fewer than half of those that it may run
+    at once."""
     state = turn.state
     under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
     return 2 * under_way < overload.start_slots(state)
@@ -69,9 +71,9 @@ def start_error(turn: Turn, app: str = "", *, remote: bool = False) -> tuple[Sho
     """Return why no further database (of ``app``, if given) can be woken or created here now, or
     None.
 
-    ``remote`` means that the start is not for a client of this node. It cannot wait in this node's
-    queue, which would take all slots. So it may count on the slot of a database that is idle, or
-    has only just started."""
+    ``remote`` means that the start is not for a client of this node. Such a start cannot wait in
+    this node's queue, because the queued requests would take all slots. So it may count on the slot
+    of a database that is idle, or has only just started."""
     state = turn.state
     limit = state.config.max_databases
     over = state.load() - limit
@@ -85,7 +87,8 @@ def start_error(turn: Turn, app: str = "", *, remote: bool = False) -> tuple[Sho
 
 
 def request_error(turn: Turn, app: str, requests: Sequence[int]) -> tuple[Shortage, str] | None:
-    """Return why these requests get no slot now, or None."""
+    """Return why the wake that these local requests need cannot begin now, or None. The cause is a
+    shortage on this node, or earlier requests of ``app`` that are still queued."""
     if shortage := start_error(turn, app):
         return shortage
     return room.earlier_shortage(turn.state, app, requests)
@@ -96,8 +99,9 @@ def all_in_use(state: NodeState) -> str:
 
 
 def lacks_slot(state: NodeState, replica: Replica) -> bool:
-    """Return whether the replica's start was admitted, and has found no slot after all. That
-    happens if the databases that seemed idle here are in use on other nodes."""
+    """Return whether the replica's start is queued while all slots of ``max_databases`` are in use.
+    An admitted start can end up so if the databases that seemed idle here are in use on other
+    nodes."""
     return replica.process.queued is not None and running(state) >= state.config.max_databases
 
 
@@ -109,17 +113,13 @@ def _share(state: NodeState, app: str) -> int:
 
 
 def has_its_share(state: NodeState, app: str) -> bool:
-    """Return whether no further database of this application may start."""
+    """Return whether this application already runs as many databases here as it may (see
+    :func:`_share`)."""
     share = _share(state, app)
-    return running(state) >= share and (
-        len(
-            _of(
-                app,
-                [state.replicas[incarnation] for incarnation in state.awake - state.queued_starts],
-            )
-        )
-        >= share
-    )
+    if running(state) < share:
+        return False
+    started = [state.replicas[incarnation] for incarnation in state.awake - state.queued_starts]
+    return len(_of(app, started)) >= share
 
 
 def _of(app: str, databases: list[Replica]) -> list[Replica]:
@@ -208,9 +208,9 @@ def _begin(turn: Turn, evict: bool) -> None:
 
 
 def _urgent(turn: Turn, replica: Replica) -> bool:
-    """Return whether a start goes first, and may evict an idle database. A start that no client has
-    requested becomes urgent after a delay. Until it runs, its database cannot hibernate on the
-    other members, so starving it would fill up their nodes."""
+    """Return whether a queued start has priority, and may evict an idle database. That is so if a
+    client has requested it, or it has waited for ``START_SHARE``. Until it runs, its database
+    cannot hibernate on the other members, so starving it would fill up their nodes."""
     return replica.process.requested or turn.now >= replica.process.woken_at + limits.START_SHARE
 
 
@@ -221,8 +221,8 @@ def running(state: NodeState) -> int:
 
 
 def on_started(turn: Turn, incarnation: str) -> None:
-    """Release the slot of a slow start, because that start may be waiting for members that are
-    queued on their own nodes."""
+    """Stop counting a slow start against the limit of concurrent starts, because it may be waiting
+    for members whose starts are queued on their own nodes."""
     turn.state.starting.discard(incarnation)
 
 
@@ -239,15 +239,16 @@ def _awake(turn: Turn) -> list[Replica]:
 
 
 def _must_sleep(turn: Turn, replica: Replica) -> bool:
-    """Return whether a client or an operator waits for this database to hibernate. A request that
-    only keeps a slot free does not count, because it fails if any member has had a query lately.
-    A start that relied on such requests might never get a slot."""
+    """Return whether this database was requested to hibernate because a client needs its slot, or
+    by an operator. A request that only keeps a spare slot free does not count: it fails if any
+    member has had a query lately, so a start that relied on it might never get a slot."""
     sleep = replica.sleep
     return turn.now < sleep.requested_until and sleep.idle_after < limits.SPARE_IDLE
 
 
 def _leaving(turn: Turn) -> list[Replica]:
-    """Return the databases that are about to give up their place."""
+    """Return the awake databases that are about to free their slots, because they are stopping or
+    were urgently requested to hibernate."""
     return [
         replica for replica in _awake(turn) if _must_sleep(turn, replica) or _is_stopping(replica)
     ]
@@ -258,9 +259,9 @@ def _is_stopping(replica: Replica) -> bool:
 
 
 def _grace_periods(turn: Turn) -> Counter[str]:
-    """Return the grace periods that count for an eviction, in µs by incarnation. Those are the ones
-    that end last, for at most half of the slots. Otherwise a few large databases could keep all
-    slots for hours, while the others took turns in what is left."""
+    """Return the grace periods that delay an eviction, in µs by incarnation. Only those that end
+    last count, for at most half of the slots. Otherwise a few large databases could keep all slots
+    for hours, while the others took turns in what is left."""
     state = turn.state
     large = [replica for replica in _awake(turn) if grace_period(state, replica)]
     large.sort(
@@ -275,8 +276,9 @@ def _grace_periods(turn: Turn) -> Counter[str]:
 
 
 def _idle(turn: Turn) -> list[Replica]:
-    """Return the databases that could sleep now, beginning with the one that has been idle longest
-    after its grace period."""
+    """Return the databases that could be evicted now, the best choice first. That is the one that
+    has been idle longest after its grace period, except that those whose sleep was requested before
+    come last."""
     grace = _grace_periods(turn)
     idle = [
         replica
@@ -294,19 +296,20 @@ def _idle(turn: Turn) -> list[Replica]:
 
 
 def _yielding(turn: Turn, remote: bool) -> list[Replica]:
-    """Return the databases whose slots a new one can count on. A request of this node's clients
-    counts only on a sleep that is committed, because any other may still be vetoed."""
+    """Return the databases whose slots a new start may count on. For a client of this node, they
+    are only those whose sleep is committed, because any other sleep may still be vetoed. For a
+    ``remote`` start, idle and just started databases count too."""
     if not remote:
         return [replica for replica in _awake(turn) if _is_stopping(replica)]
-    found = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
+    by_incarnation = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
     for other in _awake(turn):
         young = (
             turn.now < other.process.woken_at + limits.MIN_HEALTHY_UPTIME
             and other.process.queued is None
         )
         if young and not other.process.created_at and other.sleeps_after(turn.state.config):
-            found[other.incarnation] = other
-    return list(found.values())
+            by_incarnation[other.incarnation] = other
+    return list(by_incarnation.values())
 
 
 def _may_sleep(turn: Turn, replica: Replica) -> bool:
@@ -320,8 +323,8 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 
 
 def evict_for(turn: Turn, app: str, databases: int) -> None:
-    """Make room for so many databases of ``app``, whose clients wait for admission. Only as many
-    are evicted as could start at once."""
+    """Evict idle databases to make room for ``databases`` wakes or creations of ``app``, whose
+    clients wait for admission. Only as many are evicted as could start at once."""
     state = turn.state
     needed = min(databases, overload.start_slots(state))
     _make_room(turn, len(_of(app, _awake(turn))) + needed - _share(state, app), app)
@@ -329,7 +332,8 @@ def evict_for(turn: Turn, app: str, databases: int) -> None:
 
 
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
-    """Request the sleep of ``needed`` databases, less those that are already leaving."""
+    """Evict idle databases (of ``app``, if given) so that ``needed`` slots become free. Databases
+    that are already about to hibernate count towards that number."""
     count = needed - len(_of(app, _leaving(turn)))
     if count > 0:
         _evict(turn, _of(app, _idle(turn)), count, limits.LEAST_AWAKE)
@@ -353,36 +357,40 @@ def spare_slots(state: NodeState) -> int:
 
 
 def slots_for(databases: int) -> int:
-    """Return the value of ``max_databases`` with which so many databases can stay awake."""
+    """Return the value of ``max_databases`` that keeps this number of ``databases`` awake, in
+    addition to the spare slots."""
     return databases + databases // (limits.SPARE_PART - 1)
 
 
 def _missing_spares(state: NodeState, app: str) -> list[tuple[str, int]]:
-    """Return how many spare slots are in use: of this application's share, and of the whole node,
-    for which the name is empty. An entry is left out if its number is 0."""
+    """Return how many more slots must become free to restore the spare ones, as pairs of a scope
+    and a number. The scope is ``app`` for that application's share, and an empty string for the
+    whole node. A scope that has enough free slots is left out."""
     spare = spare_slots(state)
     if not spare:
         return []
     own = sum(state.replicas[key].record.creation.app == app for key in state.awake)
     free = {app: _share(state, app) - own, "": state.config.max_databases - len(state.awake)}
-    return [(whose, spare - count) for whose, count in free.items() if count < spare]
+    return [(scope, spare - count) for scope, count in free.items() if count < spare]
 
 
 def on_spare_timer(turn: Turn, app: str) -> None:
     """Evict databases until the spare slots are free again, after a database of ``app`` has
-    started. No client waits for these evictions, so they leave alone what was used lately. A node
-    whose databases are all in regular use would otherwise evict and wake them in turn. A
-    database in its grace period gives up its slot only when a client needs that."""
+    started.
+
+    No client waits for these evictions, so they skip databases that were used within
+    ``SPARE_IDLE``, or are in their grace period. A node whose databases are all in regular use
+    would otherwise evict and wake them in turn."""
     missing = _missing_spares(turn.state, app)
     if not missing:
         return
     turn.after("spare", app, limits.SPARE_POLL)
     idle = _idle(turn)
     grace = _grace_periods(turn)
-    for whose, count in missing:
-        leaving = {replica.incarnation for replica in _of(whose, _leaving(turn))}
+    for scope, count in missing:
+        leaving = {replica.incarnation for replica in _of(scope, _leaving(turn))}
         unused: list[Replica] = []
-        for replica in _of(whose, idle):
+        for replica in _of(scope, idle):
             idle_since = replica.sleep.last_used + grace[replica.incarnation]
             if turn.now < replica.sleep.requested_until:
                 leaving.add(replica.incarnation)
@@ -392,8 +400,9 @@ def on_spare_timer(turn: Turn, app: str) -> None:
 
 
 def _at_once(state: NodeState, evictions: int) -> int:
-    """Return how many of these evictions may be under way together. On a node that lags they delay
-    each other, and the longer a vote takes, the likelier a query vetoes it."""
+    """Return how many of the needed ``evictions`` may run concurrently. There is a limit only on a
+    node that lags: evictions delay each other there, and the longer a vote takes, the likelier a
+    query vetoes it."""
     return min(evictions, overload.start_slots(state)) if overload.lags(state) else evictions
 
 
@@ -416,7 +425,7 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
     ]
     if stalled and not any(replica.process.state == "stopping" for replica in waking):
         last = max(stalled, key=lambda replica: replica.process.run)
-        turn.decide("start preempted", last, "one that other members serve needs its slot")
+        turn.decide("start preempted", last, "a database that is awake elsewhere needs its slot")
         process.stop(turn, last)
 
 
@@ -433,8 +442,8 @@ def on_order(turn: Turn, order: PutToSleep) -> None:
         for peer in records[incarnation].peers:
             turn.send(peer, SleepRequest(incarnation, 0))
     count = "1 database is" if len(awake) == 1 else f"{len(awake)} databases are"
-    because = "and will sleep once no query is in flight" if awake else "so nothing has to be done"
-    turn.answer(order.request, None, f"{count} awake, {because}")
+    outcome = "and will sleep once no query is in flight" if awake else "so nothing has to be done"
+    turn.answer(order.request, None, f"{count} awake, {outcome}")
 
 
 def on_preference(turn: Turn, order: SetPreference) -> None:
@@ -454,15 +463,15 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
         turn.answer(order.request, "insufficient-nodes", detail)
         return
     number = record.preference.change + 1
-    wanted = Preference(number, turn.state.store, order.sleep_after, order.replicas)
-    changed = evolve(record, preference=wanted, max_size=order.max_size)
+    preference = Preference(number, turn.state.store, order.sleep_after, order.replicas)
+    changed = evolve(record, preference=preference, max_size=order.max_size)
     turn.broadcast(RecordUpdate(changed))
-    after = f"falls asleep {order.sleep_after / limits.SECOND:g} s after its last query"
+    sleeps = f"falls asleep {order.sleep_after / limits.SECOND:g} s after its last query"
     if order.sleep_after <= 0:
-        after = "never falls asleep" if order.sleep_after == 0 else "sleeps as the settings say"
+        sleeps = "never falls asleep" if order.sleep_after == 0 else "sleeps as the settings say"
     replicas = "1 replica" if changed.wanted == 1 else f"{changed.wanted} replicas"
     verb = "has" if len(record.joined) == changed.wanted else "gets"
-    detail = f"{record.creation.app}/{record.creation.name} {after}, and {verb} {replicas}"
+    detail = f"{record.creation.app}/{record.creation.name} {sleeps}, and {verb} {replicas}"
     if order.max_size:
         detail += f". It may hold {order.max_size:,} bytes"
     turn.answer(order.request, None, detail)

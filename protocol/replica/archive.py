@@ -11,7 +11,7 @@ these members does so. While rqlited runs, the node's journal sends what it appl
 
 The first live member uploads at once. The others upload too if no notification arrives in time.
 That needs no lease: a position has one content (H1) and nothing is overwritten (H8), so a second
-upload only wastes bytes. With the receipt, a sleeper has no timer and costs no request.
+upload only wastes bytes. With the receipt, a hibernating replica needs no timer and no request.
 
 Only committed entries are uploaded. :mod:`protocol.history.tail` deals with the rest of a log."""
 
@@ -36,8 +36,8 @@ _NOTHING: Final = Position(0, 0)
 
 
 def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
-    """Begin a comparison with the bucket for each replica that has no complete receipt for this
-    bucket. This runs at boot, before any replica starts."""
+    """Load the upload receipts at boot, before any replica starts. Each replica for which no
+    receipt says that this bucket has its whole log is then compared with the bucket."""
     state = turn.state
     for receipt in receipts:
         if receipt.incarnation in state.replicas and receipt.bucket == state.config.bucket:
@@ -53,8 +53,8 @@ def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
 
 
 def on_process_started(turn: Turn, replica: Replica) -> None:
-    """Withdraw the complete receipt. The log may grow from now on, so what was read of its end no
-    longer counts."""
+    """Mark the replica's upload receipt as incomplete, because rqlited is about to start. The log
+    may grow from now on, so its end has to be read again."""
     _store(turn, replica, complete=False)
     if (work := turn.state.uploads.get(replica.incarnation)) is not None:
         work.end = None
@@ -70,9 +70,9 @@ def on_process_ended(turn: Turn, replica: Replica) -> None:
 
 
 def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
-    """Archive the log after the process has exited for a sleep. What the process has applied is
-    committed (H1). Only a ``clean`` stop leaves a snapshot that equals those of the other members,
-    and so may be a checkpoint (P38)."""
+    """Archive the Raft log up to the applied index, after rqlited has exited for a sleep. Applied
+    entries are committed (H1). Only a ``clean`` stop leaves a snapshot that equals those of the
+    other members, so only then may the snapshot become a checkpoint (P38)."""
     note_use(turn, replica.incarnation)
     if (work := turn.state.uploads.get(replica.incarnation)) is not None:
         work.backoff = 0
@@ -82,11 +82,12 @@ def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
 
 
 def begin(turn: Turn, replica: Replica) -> None:
-    """Link the record's generation into the history. The generation may never run, so the link is
-    uploaded now."""
+    """Record in the local history that the record's generation begins, and from which origin. The
+    generation may never run, so this is uploaded to the bucket now."""
     generation = replica.record.generation
     turn.act(BeginGeneration(replica.internal, replica.incarnation, generation))
-    # A generation that has never run is linked again at each boot, which is no use of it.
+    # This is repeated at each boot for a generation that has never run, which must not postpone its
+    # eviction.
     if replica.incarnation not in turn.state.evict_at:
         restart_clock(turn, replica.incarnation)
     if generation.origin.history:
@@ -147,7 +148,7 @@ def _schedule(turn: Turn, replica: Replica) -> None:
 
 
 def retry(turn: Turn, replica: Replica) -> None:
-    """Compare again after a pause, which doubles each time."""
+    """Compare the replica's log with the bucket again, after a pause that doubles each time."""
     work = turn.state.uploads[replica.incarnation]
     work.backoff = limits.doubled(work.backoff, limits.UPLOAD_BACKOFF_MAX) or limits.UPLOAD_BACKOFF
     _compare(turn, replica)
@@ -194,11 +195,14 @@ def on_archived(turn: Turn, archived: Archived) -> None:
         work.through = max(work.through, archived.position)
     if not archived.request or archived.request != work.request:
         return
-    due, work.request, work.due = work.due, 0, False
+    due = work.due
+    work.request = 0
+    work.due = False
     if archived.error:
         retry(turn, replica)
         return
-    # The end of a running log is the journal's concern, and is read again when it stops.
+    # While rqlited runs, the node's journal uploads its new writes. The end of the log is read
+    # again when it stops.
     stopped = replica.process.state == "none"
     work.end = Position(archived.position.generation, archived.last_write if stopped else 0)
     if _is_covered(turn, replica):
@@ -210,15 +214,16 @@ def on_archived(turn: Turn, archived: Archived) -> None:
 
 
 def _verifies(turn: Turn, replica: Replica, work: UploadRound) -> bool:
-    """Return whether an eviction depends on this upload, so that no other member's upload can
-    replace it."""
+    """Return whether this upload has to verify what the bucket holds, because the database's
+    eviction to the bucket depends on it. Another member's upload is then no substitute."""
     generation = replica.record.generation
     evicts = generation.evicted or replica.incarnation in turn.state.evicting
     return evicts and work.through == generation.start
 
 
 def _is_covered(turn: Turn, replica: Replica) -> bool:
-    """Return whether the receipt reaches all that this member has, so that it need not upload."""
+    """Return whether the receipt shows that the bucket already has everything that this member
+    would upload."""
     work = turn.state.uploads[replica.incarnation]
     if work.end is None or work.running or _verifies(turn, replica, work):
         return False
@@ -287,20 +292,22 @@ def _finish(turn: Turn, incarnation: str) -> None:
 
 
 def note_use(turn: Turn, incarnation: str) -> None:
-    """Note that a client has used the database, even if only its sealed copy. That postpones the
-    eviction."""
+    """Note that a client has used the database, even if only for a read of its sealed file. That
+    postpones its eviction to the bucket."""
     turn.state.evicting.discard(incarnation)
     restart_clock(turn, incarnation)
 
 
 def stop_clock(turn: Turn, incarnation: str) -> None:
-    """Take a database out of the eviction queue, because this node no longer has files of it."""
+    """Take a database out of the queue for eviction to the bucket, because this node no longer has
+    files of it."""
     turn.state.evict_at.pop(incarnation, None)
     turn.state.evicting.discard(incarnation)
 
 
 def restart_clock(turn: Turn, incarnation: str) -> None:
-    """Move the replica to the end of the queue of :mod:`protocol.history.eviction`."""
+    """Restart the ``evict_after`` period, after which an unused database is evicted to the bucket.
+    This moves it to the end of the queue of :mod:`protocol.history.eviction`."""
     state = turn.state
     if state.config.bucket and state.config.evict_after and incarnation in state.replicas:
         state.evict_at.pop(incarnation, None)

@@ -61,8 +61,9 @@ from protocol.wire.records import enough
 
 
 def _fire(turn: Turn, replica: Replica, event: str, work: ElectionRound | None = None) -> None:
-    """Send an event to the chart, and replace all that belongs to a state: the round, which becomes
-    ``work``, its timer, and a leader's knowledge."""
+    """Send an event to the election's state machine, and reset what belonged to the old state.
+    ``work`` becomes the current round and sets the timer, and what a leader knew of its followers
+    is discarded."""
     election = replica.process.election
     assert election is not None
     election.state = turn.advance(ELECTION, election.state, event)
@@ -75,7 +76,8 @@ def _fire(turn: Turn, replica: Replica, event: str, work: ElectionRound | None =
 
 
 def _running(replica: Replica) -> Election | None:
-    """Return the state of the election if this member could vote now, or else None."""
+    """Return the replica's election state if its rqlited is up and could vote in Raft, or else
+    None."""
     election = replica.process.election
     runs = (
         (replica.process.runs or replica.process.state == "snapshotting")
@@ -86,7 +88,9 @@ def _running(replica: Replica) -> Election | None:
 
 
 def _timeout(turn: Turn, election: Election, base: int) -> int:
-    """Return a timeout of this election. It has a limit, because leases depend on that."""
+    """Return the timeout ``base`` (µs), lengthened by this node's lag and by the election's
+    backoff. It has an upper limit, because leases assume that a pre-vote ends within a known
+    time."""
     timeout = overload.stretched(turn.state, base) << election.backoff.doublings
     return min(timeout, base << limits.ELECTION_DOUBLINGS)
 
@@ -139,7 +143,8 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         _accept_leader(turn, replica, election)
         if election.invited_until:
             election.invited_until = 0
-            # With an old count of its leaders, the other nodes would hand this one too many.
+            # Announce the node's new number of leaders at once. With the old number, the other
+            # nodes would hand over too many leaders to it.
             turn.broadcasts.append(liveness.heartbeat(turn))
         turn.cancel("transfer", replica.incarnation)
         _schedule_transfer(turn, replica)
@@ -160,7 +165,9 @@ def _accept_leader(turn: Turn, replica: Replica, election: Election) -> None:
 def _on_started(
     turn: Turn, replica: Replica, election: Election, early_round: ElectionRound | None
 ) -> None:
-    """Support the round that another member has begun during this one's start, or begin one."""
+    """Take the first step towards a leader, now that rqlited is up and knows none. Support
+    ``early_round``, a pre-vote that another member began during the start, if it is still open.
+    Otherwise begin a pre-vote."""
     if election.joins:
         # A member that joins usually has a leader, and only does not know it yet.
         election.backoff.next_round_at = turn.now + _retry_delay(turn, replica)
@@ -181,7 +188,9 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
 
 
 def suspect(turn: Turn, replica: Replica) -> None:
-    """Check the leader, because a request is slow or has failed."""
+    """Check whether the database still has a working leader, because a request is slow or has
+    failed. A leader checks its followers, and a follower holds a pre-vote, which checks the
+    leader."""
     election = _running(replica)
     if election is None or _was_just_checked(turn, election.leader):
         return
@@ -194,10 +203,13 @@ def suspect(turn: Turn, replica: Replica) -> None:
 
 
 def _was_just_checked(turn: Turn, leader: Peer) -> bool:
-    """Return whether a recent check of any leader on that node stands for this one. Without lag it
-    never does. With lag all requests are slow, and a check for each would add to the load. That
-    holds even if the check has failed, because on a starved machine all of them may. But it ends
-    when the node's messages do, so it hardly delays the failovers from a node that has died."""
+    """Return whether to skip the check of a leader, because some database's leader on the same node
+    was checked a moment ago.
+
+    Checks are skipped only while this node lags. All requests are slow then, and a check for each
+    would add to the load. Even a failed check counts, because on a starved machine all of them may
+    fail. The skipping ends when the other node's messages stop, so it hardly delays the failovers
+    from a node that has died."""
     state = turn.state
     since = state.leader_checked_at.get(leader, 0)
     if leader != turn.me:
@@ -206,8 +218,9 @@ def _was_just_checked(turn: Turn, leader: Peer) -> bool:
 
 
 def review(turn: Turn) -> None:
-    """Find the leaders that have gone although no request has failed. Without one, a database could
-    neither be repaired nor hibernate. This runs with each heartbeat."""
+    """Look for leaders that are gone although no request has failed, because a database without a
+    leader can neither be repaired nor hibernate. With each heartbeat, this suspects the leaders on
+    nodes that are down, and asks the live nodes whether they still lead."""
     followed = defaultdict[Peer, list[str]](list)
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
@@ -228,7 +241,8 @@ def _send_following(turn: Turn, leader: Peer, incarnations: list[str]) -> None:
 
 
 def _suspect_soon(turn: Turn, replica: Replica, election: Election) -> None:
-    """Hold a pre-vote after a random time, so that those of many databases are spread out."""
+    """Mark the leader as suspected, and hold a pre-vote after a random delay, so that the pre-votes
+    of many databases are spread out."""
     election.suspects = True
     if election.state == "following":
         _fire(turn, replica, "doubt")
@@ -236,7 +250,8 @@ def _suspect_soon(turn: Turn, replica: Replica, election: Election) -> None:
 
 
 def on_following(turn: Turn, sender: Peer, following: Following) -> None:
-    """Notify a follower of the databases that this node does not lead."""
+    """Check the list of databases in which ``sender`` takes this node for the leader, and notify it
+    of each that this node does not lead."""
     for incarnation in following.incarnations:
         replica = turn.state.replicas.get(incarnation)
         election = _running(replica) if replica is not None else None
@@ -251,8 +266,9 @@ def step_aside(turn: Turn, replica: Replica) -> None:
 
 
 def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
-    """Handle the restart of a leader's node, and schedule the leadership transfers that are due.
-    With any heartbeat, a leader's node may have become unhealthy, or a majority healthy again."""
+    """If the sender has restarted, ask it whether it still leads the databases in which this node
+    follows it. Also schedule any takeovers from unhealthy leaders, since each heartbeat may change
+    which nodes are healthy."""
     view = turn.state.peers.get(sender)
     if before is not None and view is not None and view.process != before.process:
         followed = [replica.incarnation for replica, _ in lease.led_by(turn, sender)]
@@ -270,7 +286,8 @@ def on_timeout(turn: Turn, replica: Replica) -> None:
     if work is None:
         _continue(turn, replica, election)
     elif election.state == "deposing":
-        _campaign(turn, replica, election, "a majority has no leader, and their nodes are silent")
+        because = "a majority has no leader, and their nodes do not respond to pre-votes"
+        _campaign(turn, replica, election, because)
     elif election.state == "campaigning" and turn.now < work.until:
         _send_notice(turn, replica, election)
     else:
@@ -278,7 +295,8 @@ def on_timeout(turn: Turn, replica: Replica) -> None:
 
 
 def _end_round(turn: Turn, replica: Replica, election: Election, work: ElectionRound) -> None:
-    """End a round that has brought no new leader, whoever its candidate is."""
+    """End a pre-vote or campaign that has brought no new leader, whether it was this member's or
+    another's. Adjust the backoff, and go on to the next step."""
     backoff = election.backoff
     if election.state == "pre_voting":
         answered = backoff.needs_longer or enough(work.responses, replica.record)
@@ -299,7 +317,8 @@ def _end_round(turn: Turn, replica: Replica, election: Election, work: ElectionR
 
 
 def _continue(turn: Turn, replica: Replica, election: Election) -> None:
-    """Take a waiting member's next step towards a leader, or set the timer for it."""
+    """Take the next step of a member that is between two rounds: follow its leader if it does not
+    suspect it, wait for the backoff, or begin a pre-vote."""
     if election.leader and not election.suspects:
         _fire(turn, replica, "follow")
     elif turn.now < election.backoff.next_round_at:
@@ -356,8 +375,9 @@ def _send_to_others(
 
 
 def _yields(turn: Turn, replica: Replica, election: Election) -> bool:
-    """Return whether this member lets a round pass, because it should lead only if no other member
-    can (R68, P78). It does not do so for ever, since its log may be the only one that can win."""
+    """Return whether this member skips its turn as a candidate, because its node should lead only
+    if no other can (R68, P78). It skips only a few rounds, since its log may be the only one that
+    can win."""
     if not maintenance.yields(turn) or len(replica.record.joined) == 1:
         return False
     others_can_elect = _others_can_elect(turn, replica)
@@ -365,8 +385,9 @@ def _yields(turn: Turn, replica: Replica, election: Election) -> bool:
 
 
 def _others_can_elect(turn: Turn, replica: Replica) -> bool:
-    """Return whether the other healthy members are a majority, and one of them is going to stay.
-    They may need several rounds, because a candidate with a shorter log loses."""
+    """Return whether the other members that are fit to lead are a majority, and at least one of
+    them is not being decommissioned. They may need several rounds to elect a leader, because a
+    candidate with a shorter log loses."""
     others = health.fit_to_lead(turn, [peer for peer in replica.record.peers if peer != turn.me])
     stays = any(not maintenance.is_decommissioning(turn, peer) for peer in others)
     return stays and enough(others, replica.record)
@@ -384,7 +405,7 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
             _campaign(turn, replica, election, *_reason(turn, replica, election))
         return
     if response.token and election.state not in ("following", "leading"):
-        # The response has outlasted its round.
+        # The response has arrived after its round had ended, so the timeouts are too short.
         election.backoff.needs_longer = True
     if work is None and sender == election.leader != turn.me:
         # This member's leader has stepped down. Its node repeats that with each heartbeat, so the
@@ -401,6 +422,8 @@ def _is_current(work: ElectionRound, response: PreVoteResponse) -> bool:
 
 
 def _supporters(work: ElectionRound) -> set[Peer]:
+    """Return the members that support the round's candidate. Their rqlited runs, and they name no
+    leader, or one that has responded too and so no longer leads."""
     responses = work.responses
     return {
         peer
@@ -410,7 +433,8 @@ def _supporters(work: ElectionRound) -> set[Peer]:
 
 
 def _reason(turn: Turn, replica: Replica, election: Election) -> tuple[str, str]:
-    """Return why a pre-vote has succeeded, and the rule behind that, for the log."""
+    """Return why this member campaigns, for the log, and the number of the protocol rule that
+    applies, if any."""
     if _successors(turn, replica) and election.leader in turn.state.degraded:
         return f"its leader on {election.leader} is degraded", "P82"
     if _successors(turn, replica):
@@ -439,14 +463,17 @@ def _campaign(
     deadline = min(turn.now + delay, lease.support_usable_until(turn, work.began))
     others = _supporters(work) - {turn.me}
     addresses = tuple(member.address for member in replica.record.joined if member.peer in others)
-    who = replica.incarnation, replica.process.run
-    turn.act(Campaign(*who, work.token, deadline, election.leaders_seen, addresses))
+    run = replica.process.run
+    turn.act(
+        Campaign(replica.incarnation, run, work.token, deadline, election.leaders_seen, addresses)
+    )
     _send_notice(turn, replica, election)
 
 
 def _send_notice(turn: Turn, replica: Replica, election: Election) -> None:
-    """Notify the members that the campaign goes on. The interval does not grow with this node's
-    lag, because their timeouts do not."""
+    """Notify the other members that this member is still campaigning, and set the timer for the
+    next notice. The interval does not grow with this node's lag, because the timeouts of the other
+    members do not."""
     _send_to_others(turn, replica, PreVoteRequest(replica.incarnation, 0, election.leader))
     turn.after("election", replica.incarnation, limits.CAMPAIGN_NOTICE)
 
@@ -461,19 +488,22 @@ def on_campaign_ended(turn: Turn, ended: CampaignEnded) -> None:
 
 
 def _depose(turn: Turn, replica: Replica, election: Election) -> None:
-    """Turn to the members' Raft ports. That takes several handshakes, so the count of unanswered
-    rounds begins again, with the one that has just ended."""
+    """Have the runtime end the current term through the members' Raft ports, because their nodes do
+    not respond to pre-votes. That takes several handshakes, so the count of unanswered rounds
+    restarts at 1, which delays the next such attempt."""
     election.backoff.unanswered_rounds = 1
     record = replica.record
     addresses = tuple(member.address for member in record.joined if member.peer != turn.me)
     timeout = _timeout(turn, election, limits.RAFT_PORT_TIMEOUT)
-    who = replica.incarnation, replica.process.run
-    turn.act(Depose(*who, addresses, record.quorum - 1, timeout))
+    turn.act(
+        Depose(replica.incarnation, replica.process.run, addresses, record.quorum - 1, timeout)
+    )
 
 
 def on_deposed(turn: Turn, deposed: Deposed) -> None:
-    """Campaign once the promises have ended that the members may have made until now. Their nodes
-    need a moment to notice that they have no leader, so the wait is longer than a promise."""
+    """Schedule a campaign, now that the old term has been ended through the Raft ports. It waits
+    until the members' lease promises to the old leader have expired. Their nodes need a moment to
+    notice that they have no leader, so the wait is twice as long as a promise."""
     replica = turn.state.replicas.get(deposed.incarnation)
     if replica is None or replica.process.run != deposed.run:
         return
@@ -507,8 +537,8 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
         # The sender has started late, or has yet to learn of the election.
         pass
     elif election.round is not None and election.state == "pre_voting" and turn.me < sender:
-        # The sender has to yield. Send it this member's request again, since it may have missed the
-        # request before it was woken.
+        # Of two concurrent candidates, the one with the lower id goes on. Send this member's
+        # request again, since the sender may have missed it before it was woken.
         token = election.round.token
         turn.send(sender, PreVoteRequest(replica.incarnation, token, election.leader))
     elif _is_free_for(election, sender, request):
@@ -520,8 +550,9 @@ def _is_just_elected(turn: Turn, election: Election) -> bool:
 
 
 def _is_free_for(election: Election, sender: Peer, request: PreVoteRequest) -> bool:
-    """Return whether this member may take part in the sender's round. It can give up a pre-vote of
-    its own, and turn to a lower id while it still checks its leader. After that, support binds."""
+    """Return whether this member may take part in the sender's pre-vote. It may if it is in no
+    round, in its own pre-vote, or in an earlier round of the sender. If it supports another
+    candidate, it may switch only to a lower id, and only while it still checks its leader."""
     work = election.round
     if work is None or election.state == "pre_voting" or (work.check and sender < work.candidate):
         return True
@@ -529,7 +560,8 @@ def _is_free_for(election: Election, sender: Peer, request: PreVoteRequest) -> b
 
 
 def _on_notice(turn: Turn, replica: Replica, candidate: Peer) -> None:
-    """Wait for a campaign that is under way, whichever round this member has been in."""
+    """Handle the notice that ``candidate`` is campaigning. This member leaves any pre-vote in which
+    it takes part, and waits for that campaign, because a second campaign would end it."""
     election = _running(replica)
     if election is not None and election.state in ("waiting", "pre_voting", "supporting"):
         election.backoff.needs_longer = True
@@ -542,7 +574,8 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
     if leader is None:
         _respond(turn, replica, work, "")
     elif work.candidate in _successors(turn, replica):
-        # Renew no promise to the unhealthy leader, even if the response still has to name it.
+        # Renew no lease promise to the unhealthy leader, even if the response still has to name it
+        # because of an earlier one.
         lease.note_support(turn, replica, work.candidate)
         _respond(turn, replica, work, "")
     elif work.candidate == turn.me and turn.now < election.invited_until:
@@ -556,8 +589,8 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
         _respond(turn, replica, work, leader.peer)
         timeout = overload.stretched(turn.state, lease.leader_timeout(turn))
         work = evolve(work, check=_new_token(turn), until=work.until + timeout)
-        who = replica.incarnation, replica.process.run
-        turn.act(CheckLeader(*who, work.check, leader.address, timeout))
+        run = replica.process.run
+        turn.act(CheckLeader(replica.incarnation, run, work.check, leader.address, timeout))
         turn.state.leader_checked_at[leader.peer] = turn.now
     if election.state == "following":
         _fire(turn, replica, "doubt")
@@ -565,9 +598,11 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
 
 
 def _respond(turn: Turn, replica: Replica, work: ElectionRound, leader: Peer) -> None:
-    """Respond to a round's candidate. A member that has given up its leader still names the node to
-    which it has made a promise. If that is its own node, it does not respond, because any response
-    says that its sender serves no reads."""
+    """Respond to a round's candidate, and name the ``leader`` that this member follows, or none if
+    that is empty.
+
+    While a lease promise lasts, the response still names the node that has it. If that may be this
+    node itself, no response is sent, because any response says that its sender serves no reads."""
     promised_to = lease.promised_to(turn, replica)
     if promised_to in (turn.me, lease.ANYBODY):
         return
@@ -578,8 +613,9 @@ def _respond(turn: Turn, replica: Replica, work: ElectionRound, leader: Peer) ->
 
 
 def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVoteRequest) -> None:
-    """Handle a pre-vote while this member's rqlited is not up. The response shows that this node is
-    reachable, and that it does not lead. If rqlited is starting, another follows once it is up."""
+    """Handle a pre-vote while this member's rqlited is not up. The response gives no support, but
+    shows that this node is reachable and does not lead. If rqlited is starting, a second response
+    follows once it is up."""
     if lease.promised_to(turn, replica) not in (turn.me, lease.ANYBODY):
         turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
     election = replica.process.election
@@ -593,9 +629,10 @@ def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVo
 
 
 def _joins_without_a_vote(replica: Replica, election: Election) -> bool:
-    """Return whether the record's majority needs this member, although Raft's does not yet. That
-    is so while it joins an odd number of voters. Its rqlited is not up before a leader has admitted
-    it, so it has to support a pre-vote at once, or the two would wait for each other."""
+    """Return whether this member is joining, and already counts for the record's majority although
+    Raft does not count it yet. That is so while it joins an odd number of voters. Its rqlited is
+    not up before a leader has admitted it, so it has to support a pre-vote at once, or no leader
+    might ever be elected."""
     return election.joins and replica.process.runs and len(replica.record.joined) % 2 == 0
 
 
@@ -606,7 +643,7 @@ def on_checked(turn: Turn, checked: LeaderChecked) -> None:
     work = election.round
     if work is None or work.check != checked.token:
         if not checked.leads and not _is_just_elected(turn, election):
-            # The check has outlasted its round.
+            # The check has failed after its round had ended, so the timeouts are too short.
             election.backoff.needs_longer = True
         return
     election.round = evolve(work, check=0)
@@ -647,9 +684,12 @@ def _schedule_transfer(turn: Turn, replica: Replica) -> None:
 
 
 def on_transfer(turn: Turn, replica: Replica) -> None:
-    """Hold a pre-vote, because it is this member's turn to take over. It fails while a lease lasts,
-    but the members renew none after it, so the next turn succeeds. A member that does not serve
-    misses its turn, since it may lack entries, and would depose the leader only to lose."""
+    """Hold a pre-vote, because it is this member's turn to take over from an unhealthy or degraded
+    leader.
+
+    The pre-vote fails while that leader's lease lasts, but the members then stop renewing it, so
+    the next one succeeds. A member that does not serve misses its turn, since it may lack entries,
+    and would depose the leader only to lose."""
     successors = _successors(turn, replica)
     election = replica.process.election
     if election is None or turn.me not in successors:

@@ -1,10 +1,10 @@
-"""A healthy leader's part in a leadership transfer, which fails no request.
+"""Lets a healthy leader pass its leadership to another member, without failing any request.
 
 Every planned change of leader is such a *handover*: for balancing, before a node stops, and before
 the leader is removed from its database.
 
 A change of leader rolls back the open transactions, and a busy database may never be without one.
-So the leader's node creates such a moment, and holds it until the election is over:
+So the leader's node creates a moment without any, and holds it until the election is over:
 
 1. It closes its gate. New requests wait there, while open transactions go on to their end.
 2. When the gate is drained, it looks for a successor that has the whole log, and so can win.
@@ -52,13 +52,15 @@ def successors(turn: Turn, replica: Replica) -> list[Peer]:
 
 
 def fit(turn: Turn, peers: Sequence[Peer]) -> list[Peer]:
-    """Return those of ``peers`` that are other nodes, should lead, and are not stopping."""
+    """Return those of ``peers`` to which this node may hand over: other nodes that are live and
+    healthy, are not degraded or stopping, and have their ports open."""
     staying = [peer for peer in peers if peer != turn.me and peer not in turn.state.away]
     return health.fit_to_lead(turn, staying)
 
 
 def may_begin(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member leads, and nothing else has charge of its gate."""
+    """Return whether a handover may begin: this member leads and serves, its gate is open, and no
+    sleep or other handover is under way."""
     is_free = replica.gate.open and replica.incarnation not in turn.state.handovers
     return is_free and replica.leads and replica.steady
 
@@ -81,7 +83,7 @@ def on_timer(turn: Turn, incarnation: str) -> None:
     work = turn.state.handovers[incarnation]
     replica = turn.state.replicas.get(incarnation)
     if replica is None or not replica.gate.handover:
-        # A sleep, a drop or an exit has taken charge of the gate.
+        # A sleep, a drop or an exit has changed the gate, which ends the handover.
         del turn.state.handovers[incarnation]
         return
     election = replica.process.election
@@ -113,8 +115,8 @@ def _end(turn: Turn, replica: Replica, event: str, because: str) -> None:
 
 
 def _await_drain(turn: Turn, replica: Replica, work: Handover, leadership: Leadership) -> None:
-    """Begin the second window, in which the successor is chosen, once no transaction is open or a
-    forced handover has waited long enough."""
+    """Move on to the choice of a successor once no transaction is open, or a forced handover has
+    waited long enough. That second phase gets another ``HANDOVER_WINDOW``."""
     if not gates.drained(turn, replica):
         if not (work.forced and turn.now >= work.until):
             return
@@ -128,16 +130,17 @@ def _await_drain(turn: Turn, replica: Replica, work: Handover, leadership: Leade
 
 
 def _may_yield(turn: Turn, replica: Replica, work: Handover) -> bool:
-    """Return whether a successor may campaign. A worker that has acknowledged the closed gate has
-    no lease (P80)."""
+    """Return whether this leader may support a successor's pre-vote now. The handover must be in
+    its second phase, and every worker must have acknowledged the closed gate, which ends its read
+    lease (P80)."""
     in_time = work.drained_at != 0 and turn.now < work.drained_at + limits.HANDOVER_WINDOW
     return in_time and replica.gate.handover and gates.acknowledged(turn, replica)
 
 
 def _request_transfer(turn: Turn, replica: Replica, work: Handover, leadership: Leadership) -> None:
-    """Request the pre-vote of a member that has caught up. The request is repeated, because a
-    member ignores it during another round. A member that does not serve yet ignores it too, so the
-    second half of the window belongs to the next one."""
+    """Request a member that has caught up to hold a pre-vote. The request is repeated, because a
+    member ignores it during another round. A member that does not serve yet ignores it too, so
+    after half of the window the next best member is asked instead."""
     current = [
         peer for peer in fit(turn, work.peers) if leadership.followers.get(peer) == "current"
     ]
@@ -165,5 +168,6 @@ def on_pre_vote(turn: Turn, replica: Replica, sender: Peer, request: PreVoteRequ
 
 
 def _stay_closed(replica: Replica, work: Handover, leader: Peer) -> None:
-    """Admit no transaction for as long as the support may lead to an election."""
+    """Keep the gate closed for as long as the successor can still be elected with this leader's
+    support, because the election would roll back any new transaction."""
     work.until = replica.process.opposed_until[leader]

@@ -37,13 +37,15 @@ from protocol.wire.messages import LeaseRequest, LeaseResponse
 from protocol.workers import LeaseGranted, LeaseWanted
 
 ANYBODY: Final = "?"
-"""Stands for the unknown node to which an earlier process of this node may be bound."""
+"""This value takes the place of a peer id after a restart, when the node no longer knows to whom
+it may just have promised a lease, or whose candidacy it may have supported."""
 
 # --- promises -------------------------------------------------------------------------------------
 
 
 def on_boot(turn: Turn, replica: Replica) -> None:
-    """Keep the promise and the support that the node's previous process may just have given."""
+    """At boot, assume that this member has just promised a lease and supported a candidate. Neither
+    is stored, and the node's previous process may have done both."""
     if replica.record.phase == "active" and len(replica.record.members) > 1:
         _promise(replica, ANYBODY, turn.now + limits.LEASE_PROMISE)
         note_support(turn, replica, ANYBODY)
@@ -56,7 +58,8 @@ def _promise(replica: Replica, leader: Peer, until: int) -> None:
 
 
 def promised_to(turn: Turn, replica: Replica) -> Peer:
-    """Return the node that may serve reads because of this member, or an empty string."""
+    """Return the node that may still serve reads under a lease that this member has promised, or an
+    empty string. That can be this node itself, or ``ANYBODY`` after a restart."""
     process = replica.process
     if turn.now >= process.promised_until:
         return ""
@@ -72,8 +75,9 @@ def revoke(turn: Turn, replica: Replica) -> None:
 
 
 def note_support(turn: Turn, replica: Replica, candidate: Peer, named: Peer = "") -> None:
-    """Vouch for no other member while this candidate may use the support. Its election may still be
-    under way when this member hears from a previous leader again.
+    """Note that this member has supported ``candidate``, and so must promise no lease to another
+    member while that support can be used. The election may still be under way when this member
+    hears from a previous leader again.
 
     The leader that the response has ``named`` is exempt, because that response counts only if the
     leader has stepped down. Earlier support no longer counts against the candidate. If it wins,
@@ -85,14 +89,15 @@ def note_support(turn: Turn, replica: Replica, candidate: Peer, named: Peer = ""
 
 
 def support_usable_until(turn: Turn, requested_at: int) -> int:
-    """Return the last time at which a campaign may begin, given that of its pre-vote's request."""
+    """Return the last time at which a candidate may begin its campaign, if it requested its
+    pre-vote at ``requested_at``."""
     return requested_at + limits.SUPPORT_USABLE + leader_timeout(turn)
 
 
 def leader_timeout(turn: Turn) -> int:
-    """Return how long a check of a leader may take (µs), which is the longest setting of any live
-    node. If each node used its own, a candidate with a longer one could use support that no longer
-    binds, and one with a shorter one would give up before its supporters had responded."""
+    """Return how long a check of a leader may take (µs): the longest ``leader_timeout`` of any live
+    node. If each node used its own, a candidate with a longer one could use support that has
+    expired, and one with a shorter one would give up before its supporters had responded."""
     announced = [
         view.leader_timeout for peer, view in turn.state.peers.items() if is_live(turn, peer)
     ]
@@ -100,21 +105,24 @@ def leader_timeout(turn: Turn) -> int:
 
 
 def _may_vouch(turn: Turn, replica: Replica, election: Election) -> bool:
-    """Return whether this member may vouch for the leader that it follows. During a check of that
-    leader it does not, so that its promise has ended by the time that the check fails."""
+    """Return whether this member may promise a lease to its leader, which may be itself. It may not
+    while it checks that leader, so that its last promise has ended by the time that the check
+    fails. Nor may it while its support for another candidate lasts."""
     is_opposed = turn.now < replica.process.opposed_until.get(election.leader, 0)
     return replica.process.runs and election.state in ("following", "leading") and not is_opposed
 
 
 def _name(replica: Replica) -> str:
-    """Return the name of a database in a response. It includes the version of the list of members,
-    so that a majority is counted only among members that agree on that list and its generation."""
+    """Return the text that identifies a database in a ``LeaseResponse``. It includes the version of
+    the list of members, so that a majority is counted only among members that agree on that list
+    and its generation."""
     stamp = replica.record.stamp
     return f"{replica.incarnation} {stamp.generation} {stamp.epoch} {stamp.sequence}"
 
 
 def led_by(turn: Turn, leader: Peer) -> Iterator[tuple[Replica, Election]]:
-    """Yield the replicas whose rqlited has this node as its leader."""
+    """Yield the awake local replicas whose Raft leader is on the node ``leader``, each with its
+    election state."""
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
         election = replica.process.election
@@ -142,8 +150,9 @@ def _vouched(election: Election) -> dict[Peer, int]:
 
 
 def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
-    """Request a lease from the members that have granted the last one. The worker repeats its
-    request while it waits, and then all members are asked."""
+    """Handle a worker's request for a read lease, by requesting one from a bare majority of the
+    members. Those that have granted one most recently are preferred. If the worker has to repeat
+    its request, all members are asked."""
     replica = turn.state.replicas.get(wanted.incarnation)
     if replica is None or (election := replica.process.election) is None or not replica.leads:
         return
@@ -175,7 +184,8 @@ def on_response(turn: Turn, sender: Peer, response: LeaseResponse) -> None:
 
 
 def _vouched_at(turn: Turn, replica: Replica, election: Election) -> int:
-    """Return the latest time at which a majority has vouched for this member, or 0."""
+    """Return the time from which this leader's lease counts: the latest time such that a majority,
+    this node included, has granted a request sent then or later. Return 0 if there is none."""
     record = replica.record
     times = [at for peer, at in _vouched(election).items() if record.counts(peer)]
     times = sorted([turn.now, *times], reverse=True)
@@ -183,8 +193,9 @@ def _vouched_at(turn: Turn, replica: Replica, election: Election) -> int:
 
 
 def _grant(turn: Turn, led: list[tuple[Replica, Election]]) -> None:
-    """Notify the workers of the leases that these databases have now. A closed gate gets none,
-    because its acknowledgement must show that no worker has a lease."""
+    """Grant the workers a read lease for each of the ``led`` databases for which a majority
+    vouches. A database whose gate is closed gets none, so that a worker's acknowledgement of the
+    closed gate shows that it has no lease."""
     granted = defaultdict[int, list[str]](list)
     for replica, election in led:
         at = _vouched_at(turn, replica, election)

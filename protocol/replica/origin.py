@@ -13,9 +13,9 @@ from protocol.wire.records import EMPTY
 
 
 def link(turn: Turn, replica: Replica) -> None:
-    """Make the local history hold the origin of a generation that has not run here, and begin with
-    it. The database can then be exported or forked without a wake, and the minority that the
-    creation did not wait for gets its copy."""
+    """Fetch the initial contents of a generation that this member has not bootstrapped yet, so that
+    its local history has them. The database can then be exported or forked without a wake, and a
+    member that the creation did not wait for gets its copy."""
     record = replica.record
     generation = replica.record.generation
     if not bootstrap.pending(replica) or generation.evicted or generation.origin == EMPTY:

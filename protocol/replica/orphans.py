@@ -29,11 +29,11 @@ from protocol.wire.messages import SyncWant
 from protocol.wire.records import enough
 
 
-def on_found(turn: Turn, found: DataFound) -> None:
+def on_found(turn: Turn, scan: DataFound) -> None:
     state = turn.state
-    state.vanished = _vanished(state, found)
+    state.vanished = _vanished(state, scan)
     before, state.orphans = state.orphans, {}
-    for internal, incarnation in found.places:
+    for internal, incarnation in scan.places:
         if incarnation not in state.replicas and _is_incarnation(incarnation):
             since = before[incarnation].since if incarnation in before else turn.now
             state.orphans[incarnation] = OrphanedData(internal, since)
@@ -49,8 +49,10 @@ def on_found(turn: Turn, found: DataFound) -> None:
     request_records(turn)
 
 
-def _vanished(state: NodeState, found: DataFound) -> set[str]:
-    absent = state.replicas.keys() - {incarnation for _, incarnation in found.places} - state.awake
+def _vanished(state: NodeState, scan: DataFound) -> set[str]:
+    """Return the hibernating replicas that should have data on the disk, but were not found by the
+    scan."""
+    absent = state.replicas.keys() - {incarnation for _, incarnation in scan.places} - state.awake
     replicas = [state.replicas[incarnation] for incarnation in absent - state.incomplete]
     return {
         replica.incarnation
@@ -77,15 +79,15 @@ def _useless(turn: Turn, incarnation: str) -> str:
 
 
 def on_dropped(turn: Turn, incarnation: str) -> None:
-    """Give up the orphaned data of a dropped database at once, because ``torpor undrop`` finds the
-    data only after it is given up."""
+    """Set the orphaned data of a dropped database aside at once, because ``torpor undrop`` looks
+    only among the data that was set aside."""
     state = turn.state
     if incarnation in state.records and incarnation not in state.replicas and not state.syncing:
         remove(turn, incarnation)
 
 
 def remove(turn: Turn, incarnation: str) -> None:
-    """Give up the orphaned data of this incarnation, if there is any."""
+    """Have the runtime set the orphaned data of this incarnation aside, if there is any."""
     orphan = turn.state.orphans.pop(incarnation, None)
     if orphan is not None:
         turn.act(RemoveReplica(orphan.internal, incarnation))
@@ -102,9 +104,12 @@ def unknown(state: NodeState) -> list[str]:
 
 
 def request_records(turn: Turn) -> None:
-    """Request the unknown records. The other nodes also name those that were dropped."""
+    """Request from all live nodes the records of the unknown databases that have data on this disk.
+    The responses also say which of them were dropped."""
     wanted = unknown(turn.state)
     for peer in epochs.live(turn, turn.state.known):
-        for at in range(0, len(wanted) if peer != turn.me else 0, limits.RECORDS_THAT_FIT):
-            some = tuple(wanted[at : at + limits.RECORDS_THAT_FIT])
-            turn.send(peer, SyncWant(0, 0, want=some, have=(), dropped=()))
+        if peer == turn.me:
+            continue
+        for at in range(0, len(wanted), limits.RECORDS_THAT_FIT):
+            batch = tuple(wanted[at : at + limits.RECORDS_THAT_FIT])
+            turn.send(peer, SyncWant(0, 0, want=batch, have=(), dropped=()))

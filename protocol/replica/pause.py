@@ -45,7 +45,8 @@ def on_usage(turn: Turn, usage: UsageChanged) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Try again to pause, or check a follower again that was behind."""
+    """Check the followers again if one of them was behind, and otherwise try again to pause the
+    replica."""
     leadership = _leadership(replica)
     if leadership is not None and _is_behind(turn, leadership.followers):
         check_followers(turn, replica)
@@ -54,7 +55,9 @@ def on_timer(turn: Turn, replica: Replica) -> None:
 
 
 def _pause_if_unused(turn: Turn, replica: Replica) -> None:
-    """Begin a pause. A database with one member is left alone, because it sends nothing."""
+    """Pause the replica if nobody uses it, or try again later if that is not possible now. A
+    database with one member is never paused, because its idle Raft group sends no messages
+    anyway."""
     process = replica.process
     if process.paused or not process.unused_since or len(replica.record.members) == 1:
         return
@@ -70,8 +73,9 @@ def _pause_if_unused(turn: Turn, replica: Replica) -> None:
 
 
 def _may_pause(replica: Replica) -> bool:
-    """Return whether nothing is under way that a check of the followers would not show. A candidate
-    has no address at which it could be checked, and a pause would interrupt its copy."""
+    """Return whether the replica may be paused: it serves, and no sleep, change of members or copy
+    is under way. The check of the followers would not notice the copy of a candidate for
+    membership, which has no Raft address yet, and a pause would interrupt it."""
     record = replica.record
     membership = replica.membership
     copies = len(record.joined) < len(record.members) or membership.joining
@@ -84,7 +88,8 @@ def _pause(turn: Turn, replica: Replica) -> None:
 
 
 def resume(turn: Turn, replica: Replica) -> None:
-    """Let a paused leader run for a moment, because a member has to hear from it."""
+    """Resume the replica if it is paused, because another member needs Raft messages from its
+    leader. It is paused again once it is unused."""
     if replica.process.paused:
         turn.act(Resume(replica.incarnation, replica.process.run))
 
@@ -99,7 +104,8 @@ def _leadership(replica: Replica) -> Leadership | None:
 
 
 def check_followers(turn: Turn, replica: Replica) -> None:
-    """Begin a check, if this member leads and has none under way."""
+    """If this member leads, have the runtime check through their Raft ports whether its followers
+    are reachable and have caught up. Only one check runs at a time."""
     leadership = _leadership(replica)
     if leadership is None or leadership.follower_check is not None:
         return
@@ -111,8 +117,8 @@ def check_followers(turn: Turn, replica: Replica) -> None:
     timeout = overload.stretched(turn.state, limits.RAFT_PORT_TIMEOUT)
     leadership.follower_check = FollowerCheck(turn.state.probes, turn.now, timeout, peers)
     addresses = tuple(member.address for member in followers)
-    who = replica.incarnation, replica.process.run
-    turn.act(CheckFollowers(*who, turn.state.probes, addresses, timeout))
+    run = replica.process.run
+    turn.act(CheckFollowers(replica.incarnation, run, turn.state.probes, addresses, timeout))
 
 
 def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
@@ -135,7 +141,7 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
     elif because:
         turn.decide("leader steps down", replica, because, "P81")
         turn.act(StepDown(replica.incarnation, replica.process.run, timeout))
-        # An unused leader is checked again, in case that has failed.
+        # Check an unused leader again later, in case it has failed to step down.
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
     elif _is_behind(turn, leadership.followers):
         resume(turn, replica)
@@ -151,16 +157,17 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
 
 
 def _is_behind(turn: Turn, followers: dict[Peer, FollowerState]) -> bool:
-    """Return whether the leader has to run. If a member with a later term is a voter after all, a
-    leader that runs learns of that term through Raft. A degraded follower does not count, because
-    it may never catch up, and would keep all the leaders of the other nodes running (P82)."""
+    """Return whether a follower lacks entries or has a later term, so that the leader must not stay
+    paused. A running leader learns of a voter's later term through Raft. Degraded followers do not
+    count, because they may never catch up, and would keep all their leaders running (P82)."""
     states = [state for peer, state in followers.items() if peer not in turn.state.degraded]
     return "behind" in states or "later term" in states
 
 
 def _is_voter(replica: Replica, peer: Peer) -> bool:
-    """Return whether this member is known to have a vote. One whose vote was removed raises its
-    term with each campaign, and would depose the only leader that can repair it."""
+    """Return whether ``peer`` is known to be a voter in Raft's configuration. Only a voter's later
+    term makes the leader step down: a removed member raises its term with each campaign, and would
+    depose the only leader that can repair it."""
     return replica.process.voters_current and peer not in epochs.voteless(replica)
 
 
@@ -174,8 +181,9 @@ def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
 
 
 def on_heartbeat(turn: Turn, sender: Peer) -> None:
-    """Check again whether this peer's members are reachable, and need what they have missed. The
-    checks are spread out, because each takes new connections, and may resume its leader."""
+    """Schedule a new check of the followers for each local leader whose follower on ``sender`` was
+    not up to date at the last check. The checks are spread out, because each takes new connections,
+    and may resume its leader."""
     if sender in turn.state.degraded:
         return
     delay = 0
@@ -189,8 +197,9 @@ def on_heartbeat(turn: Turn, sender: Peer) -> None:
 
 
 def review(turn: Turn) -> None:
-    """Check the followers of each leader that is in use. A request that another member has
-    forwarded may wait in it, and no worker of this node would report that."""
+    """With each heartbeat, check the followers of each local leader that is in use. A leader that
+    has lost its majority may hold a request that another member has forwarded, and no worker of
+    this node would report that request as slow."""
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
         if not replica.process.unused_since:

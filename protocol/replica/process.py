@@ -2,8 +2,8 @@
 
 - A start fences an epoch, durably. It follows the observed exit of the previous process (P41), and
   the end of every reader of the sealed copy (P34).
-- A directory without Raft state never starts alone: on ``restart`` the runtime checks a marker
-  (P54)."""
+- rqlited is never restarted on a directory without Raft state: in the mode ``restart``, the runtime
+  first checks a marker file (P54)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ TIMERS = (
     *("reprobe", "resolve", "origin", "activate", "rebuild", "change", "start"),
     *("current", "behind", "prepared"),
 )
-"""The kinds of all deadlines that a database can have on this node."""
+"""The kinds of a replica's timers that are cancelled when it is removed, fenced, quarantined, or
+stopped for a drop."""
 
 
 def fire(turn: Turn, replica: Replica, event: str) -> None:
@@ -105,11 +106,14 @@ def spawn(turn: Turn, replica: Replica) -> None:
 
 
 def _renew_deadline(turn: Turn, replica: Replica) -> None:
-    """Give a start its whole time if it has waited long in the queue, as most do after a restart of
-    the node. It would otherwise be taken for hung just after its spawn, and be queued again."""
+    """Restart the wake deadline of a start that has waited long in the queue, as most do after a
+    restart of the node. It would otherwise be taken for hung just after its spawn, and be queued
+    again."""
     waited = turn.now >= replica.process.woken_at + limits.START_SHARE
-    first = not (replica.process.failures or replica.process.hung or replica.membership.joining)
-    if waited and first and replica.starting and replica.record.phase == "active":
+    is_first_try = not (
+        replica.process.failures or replica.process.hung or replica.membership.joining
+    )
+    if waited and is_first_try and replica.starting and replica.record.phase == "active":
         turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
 
 
@@ -149,8 +153,8 @@ def begin(turn: Turn, replica: Replica) -> None:
 
 
 def restart(turn: Turn, replica: Replica) -> None:
-    """Start rqlited on the existing data (R43). While a member's copy is new, the Raft group may
-    not know that member yet, so it also requests that the others admit it."""
+    """Start rqlited on the existing data (R43). If the member's copy is still incomplete, the Raft
+    group may not know the member yet, so rqlited also gets the other members' addresses to join."""
     launch(turn, replica, "restart", others(turn, replica) if replica.membership.joining else ())
 
 
@@ -160,8 +164,9 @@ def _next_run(turn: Turn, replica: Replica) -> None:
 
 
 def fence_and_begin(turn: Turn, replica: Replica) -> None:
-    """Fence an epoch, and then start the replica (P3, P41). A wake fences the epoch after that of
-    its sleep, and does so only once. Any other start fences the epoch after the current promise."""
+    """Raise this member's promise by fencing an epoch, and then start the replica (P3, P41). A wake
+    fences the epoch after that of its sleep, which is the same one for each retry. Any other start
+    fences the epoch after the current promise."""
     asleep = replica.stopping or replica.record.phase == "hibernating"
     promises.fence(
         turn, replica, (replica.sleep_epoch if asleep else replica.epochs.promise.epoch) + 1
@@ -170,6 +175,8 @@ def fence_and_begin(turn: Turn, replica: Replica) -> None:
 
 
 def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ()) -> None:
+    """Queue a start of rqlited in this ``mode``, which :mod:`protocol.replica.admission` then
+    admits. ``join`` has the Raft addresses of the members through which it joins, if any."""
     _next_run(turn, replica)
     fire(turn, replica, "launch")
     own = _own(turn, replica)
@@ -179,12 +186,13 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     replica.process.runs_as = own.join
     replica.process.runs_in = record.generation.number
     sources = tuple(peer for peer in record.peers if peer != turn.me)
-    first = replica.process.unstarted if mode == "bootstrap" else None
-    who = creation.internal, creation.incarnation, replica.process.run
+    permission = replica.process.unstarted if mode == "bootstrap" else None
     votes = own.raft != 0
     incomplete = replica.membership.joining != 0
     start = Start(
-        *who,
+        creation.internal,
+        creation.incarnation,
+        replica.process.run,
         mode,
         node_id,
         join,
@@ -192,7 +200,9 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         votes,
         incomplete,
         record.generation,
-        tuple((record.node_id(voter), voter.address) for voter in first.voters) if first else (),
+        tuple((record.node_id(voter), voter.address) for voter in permission.voters)
+        if permission
+        else (),
         _at_recorded_address(turn, own),
     )
     replica.process.election = Election(bool(join) or incomplete) if votes else None
@@ -220,19 +230,22 @@ def _at_recorded_address(turn: Turn, own: Member) -> bool:
 
 
 WEAK: Final = ("idle", "vote", "reach", "rebuild", "replace")
-"""The purposes of a probe for which rqlited's status is enough."""
+"""The purposes for which a probe only reads rqlited's status, without a strong read."""
 
 
 def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
-    """Probe rqlited. A purpose that needs current information takes a strong read first."""
+    """Have the runtime read rqlited's status, after a strong read unless ``purpose`` is in
+    ``WEAK``. The purpose decides who handles the result, and the result of any earlier probe is
+    ignored."""
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
-    who = replica.incarnation, replica.process.run, turn.state.probes
-    turn.act(Probe(*who, strong=purpose not in WEAK))
+    strong = purpose not in WEAK
+    turn.act(Probe(replica.incarnation, replica.process.run, turn.state.probes, strong=strong))
 
 
 def stop(turn: Turn, replica: Replica) -> None:
-    """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
+    """Stop rqlited with SIGTERM, and with SIGKILL after the stop timeout. If the start is still
+    queued, or waits for a join order, cancel it instead."""
     end_join_requests(turn, replica)
     if replica.process.queued is not None:
         fire(turn, replica, "cancel")
@@ -248,14 +261,14 @@ def stop(turn: Turn, replica: Replica) -> None:
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
-    """Stop sending join requests. A member that has started alone sends them only during that
-    start."""
+    """Stop the join requests of a member with an incomplete copy. If it has started rqlited without
+    a join order, it keeps sending them only until that start ends."""
     if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
 
 
 def start_over(turn: Turn, replica: Replica) -> None:
-    """End the process, or the start that still waits, so that another start follows."""
+    """Stop rqlited, or cancel its queued start, so that the replica is started again afterwards."""
     waited = replica.process.queued is not None
     stop(turn, replica)
     # A start that was still queued has no process, so no exit will come to trigger the next start.
@@ -264,9 +277,10 @@ def start_over(turn: Turn, replica: Replica) -> None:
 
 
 def kill_soon(turn: Turn, replica: Replica) -> None:
-    """Shorten the stop timeout, because a client waits for the exit. A clean stop takes
-    milliseconds, but rqlited may hang on a member whose machine is down. Killing rqlited loses
-    nothing, since every write that it has acknowledged is on disk."""
+    """If rqlited is stopping, kill it after ``KILL_GRACE`` instead of the whole stop timeout,
+    because somebody waits for its exit. A clean stop takes milliseconds, but rqlited may hang on a
+    member whose machine is down. A kill loses nothing, since every acknowledged write is on
+    disk."""
     if replica.process.state == "stopping":
         turn.act(Terminate(replica.incarnation, replica.process.run, limits.KILL_GRACE))
 
@@ -285,8 +299,12 @@ def on_backoff(turn: Turn, replica: Replica) -> None:
 def remove(turn: Turn, replica: Replica) -> None:
     """Delete a discarded replica's rows and directory. Its process must have exited."""
     incarnation = replica.incarnation
-    own = replica.membership
-    log = "partial" if own.lost or (own.joining and not own.copied) else "complete"
+    member_state = replica.membership
+    log = (
+        "partial"
+        if member_state.lost or (member_state.joining and not member_state.copied)
+        else "complete"
+    )
     log = "unstarted" if bootstrap.pending(replica) else log
     sealed.revoke(turn, replica)
     for kind in TIMERS:

@@ -44,43 +44,49 @@ class Subject:
 
     @property
     def ready(self) -> bool:
-        """A quorum has answered a linearizable read on this very run of rqlited."""
+        """Whether the current rqlited process is ready: a strong read has succeeded on it, or its
+        leader has shown that nothing was written since the hibernation."""
         return self.replica.process.ready
 
     @property
     def nothing_in_flight(self) -> bool:
-        """No query that has passed this member's gate is still running (P30)."""
+        """Whether all queries that have passed this member's gate have ended (P30)."""
         return not gates.busy(self.replica)
 
     @property
     def vote_is_highest_promise(self) -> bool:
-        """This very process has voted for the epoch, and has promised no higher one (P32)."""
+        """Whether this member has voted for the sleep of the event's epoch since its rqlited last
+        started, and has promised no higher epoch (P32)."""
         return 0 < self.replica.vote == self.epoch == self.replica.epochs.promise.epoch
 
     @property
     def nothing_newer_promised(self) -> bool:
-        """This member has promised no epoch above the record's, so it follows the record (P33)."""
+        """Whether this member has promised no epoch above that of the record. Only then does it
+        obey a record that says that the database hibernates (P33)."""
         return self.replica.epochs.promise.epoch <= self.replica.record.version.epoch
 
     @property
     def record_hibernates(self) -> bool:
-        """The record says that the database hibernates. Otherwise a failed start is repeated."""
+        """Whether the record says that the database hibernates. Only then does a failed start
+        return to hibernation, instead of being repeated."""
         return self.replica.record.phase == "hibernating"
 
     @property
     def generation_runs(self) -> bool:
-        """The replica's generation is not fenced, and no process of an earlier generation runs
-        (H5)."""
+        """Whether the replica's generation may run: it is not fenced, and no rqlited of an earlier
+        generation is left (H5)."""
         return not self.replica.ended
 
     @property
     def exit_observed(self) -> bool:
-        """The previous process has exited, so the directory never has two (P41)."""
+        """Whether the previous rqlited has exited. A start waits for that, so that two processes
+        never share a directory (P41)."""
         return self.replica.process.state == "none"
 
     @property
     def still_running(self) -> bool:
-        """Rqlited has not received SIGTERM, so its stop can be cancelled (P32)."""
+        """Whether rqlited has not been sent SIGTERM yet, so that its stop can be cancelled
+        (P32)."""
         return self.replica.process.ready or self.replica.process.state == "snapshotting"
 
     # Actions.
@@ -110,7 +116,8 @@ class Subject:
         """Stop rqlited, after a snapshot if that is safe. A snapshot makes the replica's contents
         final. So a replica that was not compared with the others takes none, because its log may
         have to repair it after the next wake (P38)."""
-        # If all members gave the slot away at once, they would start different databases.
+        # Only the node that requested the eviction passes the slot on at once. If all members did,
+        # they would start different databases.
         if self.replica.sleep.evicted_here:
             room.poll_now(self.turn)
         hibernation.on_stopping(self.replica)
@@ -133,9 +140,9 @@ class Subject:
         self.set_deadlines()
 
     def resume(self) -> None:
-        """Serve again after one more strong read. After a sleep that read is delayed, because other
-        members may be exiting. They would still answer the read, but not the write that follows
-        it."""
+        """Cancel the stop of an rqlited that is still running, and serve again after one more
+        strong read. After a sleep that read is delayed, because other members may be exiting. They
+        would still answer the read, but not the write that follows it."""
         self.set_deadlines()
         if self.replica.process.state == "snapshotting":
             process.fire(self.turn, self.replica, "keep")

@@ -1,8 +1,9 @@
-"""What is wrong with the cluster, as findings: each has its cause, and what to do about it (R61).
+"""Finds the problems that ``torpor status`` reports. Each *finding* says what is wrong, and what to
+do about it (R61).
 
-Findings are derived from the current state whenever they are requested, and never stored. So one
-disappears with its cause. The engine has no wall clock: a finding has an age, and the runtime turns
-that into a time of day.
+Findings are derived from the current state whenever they are requested, and never stored. So a
+finding disappears with its cause. The engine has no wall clock: a finding has an age, and the
+runtime turns that into a time of day.
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ _KINDS: Final = (
     "",  # This entry stands for all other kinds.
     "shared-zone",
 )
+"""The order in which the kinds of findings are listed within one severity."""
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
@@ -74,7 +76,7 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def roughly(span: int) -> str:
-    """Format a duration in microseconds as a rounded text for people."""
+    """Format a duration in microseconds as whole seconds, minutes or hours, such as ``5 min``."""
     seconds = max(1, round(span / limits.SECOND))
     if seconds < 120:
         return f"{seconds} s"
@@ -94,28 +96,30 @@ def _have(count: int) -> str:
 
 
 def of_node(turn: Turn) -> list[Finding]:
-    """Return all that this node knows to be wrong, worst first."""
+    """Return all problems that this node knows of, both the cluster's and its own, the worst
+    first."""
     state = turn.state
     down = [
         peer for peer in state.known if not is_live(turn, peer) or maintenance.expected(turn, peer)
     ]
-    found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
-    found += _versions(turn)
-    found += [*_unhealthy(turn), *_degraded(turn), *_blocked(turn), *_moved(turn)]
+    findings = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
+    findings += _versions(turn)
+    findings += [*_unhealthy(turn), *_degraded(turn), *_blocked(turn), *_moved(turn)]
     for group in state.catalog.groups("quarantined"):
-        found += map(quarantined, group.records.values())
-    return worst_first([*found, *local(state, turn.now)])
+        findings += map(quarantined, group.records.values())
+    return worst_first([*findings, *local(state, turn.now)])
 
 
 def without_response(turn: Turn, peer: Peer, *, connected: bool) -> Finding:
-    """Return the finding for a live node that has not responded to a request for its status. It is
-    only slow if it has a connection, and its next heartbeat is not overdue."""
+    """Return the finding for a live node that has not responded to a request for its status. The
+    node is reported as slow if it is ``connected`` and its next heartbeat is not overdue, and
+    otherwise as unreachable."""
     view = turn.state.peers.get(peer)
     interval = turn.state.heartbeat_interval(peer)
     if connected and view is not None and turn.now - view.last_seen <= interval * 3 // 2:
         detail = (
             f"It is connected, and sent a heartbeat {roughly(turn.now - view.last_seen)} ago. Its "
-            "own problems are unknown. If this lasts, check its CPU load."
+            "own problems are missing from this status. If this lasts, check its CPU load."
         )
         return Finding("warning", "slow", f"{peer} is slow to respond", detail, peer)
     cause = "Its heartbeat is overdue." if connected else "This node has no connection to it."
@@ -126,24 +130,27 @@ def without_response(turn: Turn, peer: Peer, *, connected: bool) -> Finding:
 
 
 def _lost(state: NodeState) -> Iterator[Finding]:
-    """Report the databases that only a recovery can bring back. A restored cluster runs that
-    recovery by itself."""
+    """Report the databases that have lost their quorum for good, so that only a recovery can bring
+    them back. The databases of a cluster that is being restored are reported apart, because it
+    recovers them by itself."""
     lost = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
     if count := size_of(group for group in lost if not group.example.members):
         summary = f"The cluster is being restored: {_have(count)} no replicas yet"
         nodes = state.config.replication_factor
-        then = f"That needs the first node, and at least {nodes} nodes in all."
+        then = f"The restore needs the cluster's first node, and at least {nodes} nodes in all."
         yield Finding("warning", "restoring", summary, then, databases=count)
     if lost := [group for group in lost if group.example.members]:
         first = max(
-            (group.example for group in lost), key=lambda it: bool({*it.peers} - state.retired)
+            (group.example for group in lost),
+            key=lambda record: bool({*record.peers} - state.retired),
         )
         left = {*first.peers} - state.retired
         count = size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
-        then = f"torpor drop {first.creation.label} frees its name, for the import of a backup"
+        then = f"torpor drop {first.creation.label} frees its name, so that you can import a backup"
         which = "--all" if count > 1 else first.creation.label
-        then = f"To go on with what is left: torpor recover {which}" if left else then
+        if left:
+            then = f"To continue from the remaining replicas: torpor recover {which}"
         yield Finding("critical", "replicas-lost", summary, then, databases=count)
 
 
@@ -156,15 +163,15 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     for peer in down:
         view = state.peers.get(peer)
         stopped = maintenance.expected(turn, peer)
-        its = [group for group in groups if peer in group.example.peers]
-        severity, detail = _shortfall(turn, down, its, peer)
-        if not its and not state.catalog.per_node[peer]:
+        affected = [group for group in groups if peer in group.example.peers]
+        severity, detail = _shortfall(turn, down, affected, peer)
+        if not affected and not state.catalog.per_node[peer]:
             detail = "It has no replicas, but counts for the majority of the nodes."
         if not stopped:
             detail += f" If it will not come back: torpor node retire {peer}"
         summary = f"{peer} is {'stopped for maintenance' if stopped else 'down'}"
         age = view and turn.now - view.last_seen
-        yield Finding(severity, "node-down", summary, detail.strip(), peer, size_of(its), age)
+        yield Finding(severity, "node-down", summary, detail.strip(), peer, size_of(affected), age)
     rest = [group for group in groups if {*down}.isdisjoint(group.example.peers)]
     if short := [
         group for group in rest if len(_up(state, down, group.example)) < group.example.wanted
@@ -175,6 +182,7 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 
 def _up(state: NodeState, down: list[Peer], record: Record) -> list[Peer]:
+    """Return the database's joined members whose nodes are neither retired nor in ``down``."""
     return [
         member.peer
         for member in record.joined
@@ -201,14 +209,17 @@ def _shortfall(
 
 
 def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) -> str:
+    """Return a sentence that says when these databases get new replicas in place of those on
+    ``peer``, or what prevents that. ``peer`` is empty if they lack replicas although no member is
+    down."""
     state = turn.state
-    able = [record for record in records if enough(_up(state, down, record), record)]
-    if not able:
+    with_quorum = [record for record in records if enough(_up(state, down, record), record)]
+    if not with_quorum:
         pair = next((record.creation.label for record in records if len(record.joined) == 2), "")
-        then = f" After a retirement: torpor recover {pair}."
+        then = f" After you have retired the dead node: torpor recover {pair}."
         return f"Nothing can be replaced without a quorum.{then if pair else ''}"
     # A candidate that is joining is a member already, so the number of members would mislead.
-    if _staying(turn, down) < min(record.wanted for record in able):
+    if _staying(turn, down) < min(record.wanted for record in with_quorum):
         return "No node is free for a replacement: add a node."
     if down and len(observe.available(turn)) < majority(len(state.known)):
         return "Nothing is replaced until a majority of the nodes is up."
@@ -233,6 +244,7 @@ _PORT_SETTINGS: Final = {"raft": "node.raft_port", "gateway": "gateway.internal_
 
 
 def _open(ports: Iterable[Port]) -> str:
+    """Return the advice to open these kinds of ports in the firewalls."""
     return f"Open {' and '.join(_PORT_SETTINGS[port] for port in ports)} between all nodes."
 
 
@@ -244,15 +256,19 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
         if (condition := health.condition(turn, peer)) is None:
             continue
         groups = state.catalog.groups("active", "hibernating")
-        its = [group for group in groups if group.example.counts(peer)]
-        its = [group for group in its if health.condition(turn, peer, group.example.wanted)]
+        affected = [group for group in groups if group.example.counts(peer)]
+        affected = [
+            group for group in affected if health.condition(turn, peer, group.example.wanted)
+        ]
         age = turn.now - state.unhealthy[peer].since
         then = "It gets no new replicas."
-        if its:
-            then = f"{_have(size_of(its))} a replica there. {_replacement(turn, peer, its)}"
+        if affected:
+            then = (
+                f"{_have(size_of(affected))} a replica there. {_replacement(turn, peer, affected)}"
+            )
         needed = [
             group
-            for group in its
+            for group in affected
             if not enough(health.healthy(turn, group.example.peers), group.example)
         ]
         if needed and condition.kind == "disk":
@@ -269,7 +285,7 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
             f"{peer} is unhealthy",
             f"{detail} {then}",
             peer,
-            size_of(its),
+            size_of(affected),
             age,
         )
 
@@ -278,12 +294,17 @@ def _degraded(turn: Turn) -> Iterator[Finding]:
     """Report each node that has a gray failure (P82)."""
     for peer in turn.state.known:
         if verdict := health.degradation(turn, peer):
-            then = "Healthy members take over its leaders, and it returns by itself."
+            then = (
+                "Healthy members take over the databases that it leads. "
+                "This ends by itself once the cause is gone."
+            )
             detail = f"{REASONS[verdict].capitalize()}. {_REMEDIES[verdict]} {then}"
             yield Finding("warning", "node-unhealthy", f"{peer} is degraded", detail, peer)
 
 
 def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
+    """Return a sentence that says when the replicas of the unhealthy node ``peer`` are replaced, or
+    what prevents that."""
     after = turn.state.config.replace_after
     age = health.waited(turn, peer)
     if not health.most_are_healthy(turn):
@@ -298,7 +319,8 @@ def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
 
 
 def _blocked(turn: Turn) -> Iterator[Finding]:
-    """Report the connections that fail, although neither of their nodes is to blame alone."""
+    """Report the failing connections between two nodes that both count as healthy, because neither
+    has the problem with most other nodes."""
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
         blocked = health.blocked(turn, peer)
@@ -309,23 +331,31 @@ def _blocked(turn: Turn) -> Iterator[Finding]:
 
 
 def _staying(turn: Turn, down: list[Peer]) -> int:
+    """Return how many nodes can host replicas: those that are healthy, not in ``down``, and not
+    being decommissioned."""
     live = [peer for peer in health.healthy(turn, turn.state.known) if peer not in down]
     return sum(not maintenance.is_decommissioning(turn, peer) for peer in live)
 
 
 def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
+    """Report if too few nodes are up, have synced or are known, and report each node that is being
+    decommissioned."""
     state = turn.state
     known = len(turn.state.known)
     if known - len(down) < majority(known):
         summary = f"Only {known - len(down)} of {known} nodes are up, {majority(known)} are needed"
-        then = "Nothing is created or replaced. Start the others, or check the network."
+        then = (
+            "No database can be created, and no replica replaced. "
+            "Start the other nodes, or check the network."
+        )
         yield Finding("critical", "no-majority", summary, then)
     else:
         yield from _syncing(turn, down)
     if known < (factor := state.config.replication_factor):
         nodes = "1 node is" if known == 1 else f"{known} nodes are"
         summary = f"database.replication_factor is {factor} and {nodes} known"
-        yield Finding("warning", "too-few-nodes", summary, "Creations fail until more have joined.")
+        then = "No database can be created until more nodes have joined."
+        yield Finding("warning", "too-few-nodes", summary, then)
     for peer in state.known:
         if maintenance.is_decommissioning(turn, peer):
             wanted = [
@@ -374,7 +404,8 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 
 def _versions(turn: Turn) -> Iterator[Finding]:
-    """Report the nodes whose release does not fit, and what an upgrade waits for (P75)."""
+    """Report the nodes that were rejected because of their release, and the state of an upgrade
+    that is under way or not finalized (P75)."""
     state = turn.state
     own = turn.state.versions
     for peer, refused in state.refused.items():
@@ -398,7 +429,7 @@ def _versions(turn: Turn) -> Iterator[Finding]:
         yield Finding("info", "mixed-versions", f"The nodes run different releases: {by_release}")
     elif own.active and upgrade.possible(state) > own.active:
         summary = f"All nodes run {own.release}, and can still be rolled back"
-        then = "To use its new formats, and give that up: torpor upgrade finalize"
+        then = "To use the new formats, which rules out a rollback: torpor upgrade finalize"
         yield Finding("info", "upgrade-unfinalized", summary, then)
 
 
@@ -415,9 +446,12 @@ def _zones(turn: Turn) -> Iterator[Finding]:
     if shared:
         count = size_of(group for group, _ in shared)
         group, zones = shared[0]
-        then = "To move one, raise its number of replicas and then lower it again."
+        then = "To spread a database out, raise its number of replicas and then lower it again."
         if not any(len(zones) < more <= len(staying) for more in limits.REPLICA_COUNTS):
-            then = "To move them, decommission a node of that zone, and then run that with --undo."
+            then = (
+                "To move the replicas, decommission a node of that zone, "
+                "and afterwards repeat that command with --undo."
+            )
         if placement.zone_count(state, staying) < len(zones):
             then = "Add a node in another zone."
         example = f"{group.example.creation.label} ({', '.join(zones)})"
@@ -430,11 +464,11 @@ def quarantined(record: Record) -> Finding:
     name = record.creation.label
     incarnation = record.incarnation
     detail = (
-        f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
+        f"No node serves, changes or deletes it. Its data is in <data_dir>/"
         f"{record.creation.internal}/{incarnation} on {' or '.join(record.peers)}. torpor drop "
         f"{name} --incarnation {incarnation} drops it. Then torpor undrop with the same "
-        "arguments gives you its rows with --into NAME, or in place of the other one's with "
-        "--replace."
+        "arguments brings it back: under another name with --into NAME, or in place of the other "
+        "database with --replace."
     )
     summary = f"CONFLICT: the name {name} had two databases, and {incarnation} is quarantined"
     return Finding("critical", "quarantined", summary, detail, databases=1)
@@ -446,15 +480,16 @@ def quarantined(record: Record) -> Finding:
 def local(state: NodeState, now: int) -> list[Finding]:
     """Return what is wrong with this node's own replicas and capacity."""
     turn = Turn(state, now)
-    # All other replicas hibernate, and are healthy.
+    # Only these replicas can have a problem. All others hibernate, and are healthy.
     keys = state.awake | state.troubled | state.vanished
     replicas = sorted((state.replicas[key] for key in keys), key=lambda replica: replica.internal)
-    found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
-    # One example of each kind is enough to show the remedy.
+    findings = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
+    # Report only the first database with each of these problems, which is enough to show the
+    # remedy.
     for check in (_outnumbered, _short_of_voters, _damaged):
-        found += [finding for replica in replicas if (finding := check(turn, replica))][:1]
-    found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
-    return [*found, *_errors(replicas), *_orphaned(state)]
+        findings += [finding for replica in replicas if (finding := check(turn, replica))][:1]
+    findings += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
+    return [*findings, *_errors(replicas), *_orphaned(state)]
 
 
 def lacking(state: NodeState) -> set[str]:
@@ -470,15 +505,15 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
         count = sum(map(len, sets))
         severity = "warning"
-        then = "Stop no further node until they are rebuilt."
+        then = "Do not stop another node until these replicas are rebuilt."
         for record in (state.records[min(keys)] for keys in sets):
             down = sorted({*record.peers} - {*epochs.live(turn, record.peers)} - state.retired)
             if quorum_lost(state, record, (turn.me, *down)):
                 first = f"start {', '.join(down)}, or retire what is dead, and " if down else ""
-                then = f"If it stalls: {first}torpor recover {record.creation.label}"
-                severity, then = (
-                    "critical",
-                    f"{record.creation.label} has no quorum without it. {then}",
+                severity = "critical"
+                then = (
+                    f"{record.creation.label} has no quorum without this replica. "
+                    f"If it stalls: {first}torpor recover {record.creation.label}"
                 )
         summary = f"{_have(count)} no complete replica on this node yet"
         yield Finding(severity, "rebuilding", summary, then, databases=count)
@@ -496,34 +531,40 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
 
 
 def _lost_promises(turn: Turn) -> Iterator[Finding]:
-    """Report the databases for which this node will never learn what it had promised (P62). A live
-    member that could report the promises would have done so at once."""
+    """Report the databases for which this node has lost its promises with its store, and cannot
+    learn them from the other members (P62). A live member that has not reported its promises is
+    taken to be unable to, because it would otherwise have responded at once."""
     state = turn.state
     stuck = list[Record]()
-    fellows = set[Peer]()
+    also_lost = set[Peer]()
     for incarnation, reported in sorted(state.forgotten.items()):
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
-            mute = tuple(peer for peer in observe.available(turn) if peer not in reported)
-            if quorum_lost(state, replica.record, mute):
+            unreported = tuple(peer for peer in observe.available(turn) if peer not in reported)
+            if quorum_lost(state, replica.record, unreported):
                 stuck.append(replica.record)
-            fellows.update(peer for peer in mute if peer != turn.me and replica.record.counts(peer))
+            also_lost.update(
+                peer for peer in unreported if peer != turn.me and replica.record.counts(peer)
+            )
     if stuck:
         summary = f"{_have(len(stuck))} a majority of members that are retired or lost their stores"
         then = (
             "They may serve, but never sleep, and are not repaired. If this lasts: torpor recover"
         )
         yield Finding("critical", "promises-lost", summary, f"{then} {stuck[0].creation.label}")
-    elif fellows:
-        summary = f"This node and {min(fellows)} have lost their stores, and wait for each other"
+    elif also_lost:
+        summary = f"This node and {min(also_lost)} have lost their stores, and wait for each other"
         then = (
-            "Databases on both serve, but cannot be dropped, and tolerate fewer failures. If this "
-            f"lasts: torpor node retire {min(fellows)} --force, or this node instead."
+            "The databases with replicas on both nodes still serve, but cannot be dropped, and "
+            f"tolerate fewer failures. If this lasts: torpor node retire {min(also_lost)} --force, "
+            "or retire this node instead."
         )
         yield Finding("warning", "promises-lost", summary, then)
 
 
 def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
+    """Report if this node is overloaded or has reached ``max_databases``, and if new replicas find
+    no room."""
     state = turn.state
     # A lag without any load has another cause, such as a slow disk or another program.
     used = sum(not state.replicas[key].process.unused_since for key in state.awake)
@@ -536,27 +577,19 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
         yield Finding("info", "max-databases", summary, "Idle databases hibernate early.")
     live = epochs.live(turn, state.known)
     nodes = {peer for peer in live if not maintenance.is_decommissioning(turn, peer)}
-    # All nodes have rejected these replicas. That no longer holds once another node has joined.
+    # No other node had room for a new replica of these databases. That finding ends as soon as a
+    # further node is live, which may have room.
     rejected = [
         replica
         for replica in replicas
         if turn.now < (offers := replica.membership.offers).until
         if offers.live and nodes <= {*offers.live, *replica.record.peers}
     ]
-    for waiting, where in (
-        (
-            [replica for replica in rejected if not observe.settled(turn, replica.record)],
-            "any other node",
-        ),
-        (
-            [
-                replica
-                for replica in replicas
-                if replica.membership.lost and join.too_large(turn, replica)
-            ],
-            "this node's disk",
-        ),
-    ):
+    unplaced = [replica for replica in rejected if not observe.settled(turn, replica.record)]
+    too_large = [
+        replica for replica in replicas if replica.membership.lost and join.too_large(turn, replica)
+    ]
+    for waiting, where in ((unplaced, "any other node"), (too_large, "this node's disk")):
         if waiting:
             largest = max(
                 waiting, key=lambda replica: (replica.membership.copy_size, replica.internal)
@@ -570,7 +603,8 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
-    """Report a database for which most members have said that they have no replica."""
+    """Report this replica's database if so many other members have reported that they have no data
+    that the rest is no quorum."""
     since = turn.now - 2 * limits.REBUILD_REPEAT_MAX
     record = replica.record
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
@@ -585,8 +619,8 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
 
 
 def _short_of_voters(_turn: Turn, replica: Replica) -> Finding | None:
-    """As the leader's node, report a database that has fewer voters than its record suggests. A
-    member without data is left out, because its own node reports it."""
+    """If this node leads the replica's database, report a member that the record lists, but that is
+    no voter in Raft. A member without data is left out, because its own node reports it."""
     record = replica.record
     process = replica.process
     if not process.leader or not process.voters_current or len(process.voters) >= record.wanted:
@@ -595,14 +629,14 @@ def _short_of_voters(_turn: Turn, replica: Replica) -> Finding | None:
     if not voteless:
         return None
     summary = f"The replica of {record.creation.label} on {voteless[0]} has no vote"
-    then = "Stop no further node until it is replaced."
+    then = "Do not stop another node until that replica is replaced."
     return Finding("warning", "under-replicated", summary, then, databases=1)
 
 
 def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     """Report a damaged or missing replica of a database with one or two members. Such a replica is
-    not given up automatically, because no quorum would be left. Neither is one that has diverged
-    from its history."""
+    not discarded and rebuilt automatically, because no quorum would be left. Also report a replica
+    that lacks writes which its history has, since that one is not rebuilt either."""
     record = replica.record
     name = replica.record.creation.label
     if replica.error_cause == "data_diverged":
@@ -618,7 +652,7 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     if not (crashes or (missing and len(record.members) == 1)):
         return None
     files = f"the data directory's {replica.internal}/{replica.incarnation}/rqlite/db.sqlite*"
-    then = f"keep {files} elsewhere, torpor drop {name}, and import that db.sqlite or a backup"
+    then = f"copy {files} elsewhere, run torpor drop {name}, and import that db.sqlite or a backup"
     if len(record.joined) > 1:
         then = f"move {replica.internal} out of this node's data directory, and run "
         then += f"torpor recover {name}"
@@ -629,8 +663,11 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
 def _diverged(replica: Replica) -> Finding:
     name = replica.record.creation.label
     peers = ", ".join(replica.record.peers)
-    summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority is alike"
-    then = "Strong reads show the leader's. Export it now, and import what is right elsewhere."
+    summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority agrees"
+    then = (
+        "Strong reads show the leader's data. Export it now, check the export, "
+        "and import the correct data into a new database."
+    )
     return Finding("critical", "diverged", summary, then, databases=1)
 
 
@@ -642,15 +679,18 @@ def _moved(turn: Turn) -> Iterator[Finding]:
             group for group in groups if peer in observe.moved(turn, group.example)
         ):
             summary = f"{peer} has a new address, and {_have(count)} its earlier one"
-            then = "They are updated, awake ones first, while most of their members are up."
+            then = (
+                "Each database gets the new address automatically once most of its members are "
+                "up, awake databases first."
+            )
             yield Finding("warning", "address-changed", summary, then, peer, count)
 
 
 def error_of(replica: Replica) -> str:
-    """Return the replica's last error, if it still describes the present. A hibernating replica
-    does not try again by itself, so only a failure of its own rqlited is shown until its next wake.
-    Other causes, such as load or a node that is down, have findings of their own while they
-    last."""
+    """Return the replica's last error, or "" if that may be out of date. A hibernating replica does
+    not try again by itself, so its error would stay until its next wake. It is therefore shown only
+    if the replica itself has failed. Other causes, such as load or a node that is down, have
+    findings of their own while they last."""
     transient = replica.problem != "instance-failed" and not replica.membership.lost
     return "" if replica.state == "hibernating" and transient else replica.error
 
@@ -666,8 +706,8 @@ def _errors(replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _orphaned(state: NodeState) -> Iterator[Finding]:
-    """Report the data of databases that no node knows. Only a person can decide whether it is
-    needed."""
+    """Report the database directories on this node of which no node has a record. Only a person can
+    decide whether their data is still needed."""
     if unknown := [] if state.syncing else orphans.unknown(state):
         incarnation = min(unknown)
         internal = state.orphans[incarnation].internal

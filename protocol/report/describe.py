@@ -29,7 +29,8 @@ GUIDE_NAMES = {
     "DATABASE_WAKEUP_REQUEST": "WakeIntent",
     "NODE_REPLACEMENT_NEEDED": "ReplacementNeeded",
 }
-"""The class for each name that the requirements give to a message (R40, R43, R44)."""
+"""The requirements call some messages by other names (R40, R43, R44). This maps each such name to
+the message's class."""
 
 
 def _about(function: Any) -> str:

@@ -26,8 +26,9 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 class PeerStatus:
     """The status of one known node. ``last_seen`` is the time since its last heartbeat (µs), or
     None if this process has had none. ``databases`` is the number of databases of which it is a
-    member. ``maintenance`` is the time left of its planned stop (µs). ``version`` is its release,
-    and ``protocols`` the oldest and the newest protocol version that it speaks; both are empty if
+    member. ``eligible`` says whether it may coordinate. ``maintenance`` is the time for which the
+    others will still wait for it after a planned stop (µs). ``version`` is its release, and
+    ``protocols`` the oldest and the newest protocol version that it speaks; both are empty if
     unknown. ``unhealthy`` is the kind of condition that keeps it from hosting replicas or from
     leading, or empty. ``awake`` and ``leaders`` count its replicas that run and that lead, or are
     None if unknown."""
@@ -53,9 +54,9 @@ class PeerStatus:
 @frozen
 class NodeView:
     """The status of this node. ``awake`` is the number of databases that count against
-    ``max_databases``, of which some are ``paused``, and ``lacking`` the number of its missing or
-    incomplete replicas. ``advice`` says what is wrong, and what to do (R61). ``protocol`` is the
-    active protocol version, or 0 if the node has not learned it yet."""
+    ``max_databases``, and ``paused`` says how many of those are paused. ``lacking`` is the number
+    of the node's missing or incomplete replicas. ``advice`` says what is wrong, and what to do
+    (R61). ``protocol`` is the active protocol version, or 0 if the node has not learned it yet."""
 
     peer: Peer
     cluster: str
@@ -76,10 +77,10 @@ class NodeView:
 
 @frozen
 class DatabaseView:
-    """One database: its record, and the state of this node's replica. ``state`` is empty where this
-    node has none. ``sleep_after`` is what an operator has set
-    (:class:`protocol.wire.records.Preference`). ``decisions`` are the last ones that this node made
-    about it, oldest first, each with its time on this node's clock."""
+    """One database: its record, and the state of this node's replica. ``state`` is empty if this
+    node has no replica. ``sleep_after`` is the hibernation timeout that an operator has set for it
+    (:class:`protocol.wire.records.Preference`). ``decisions`` are the last ones that this node has
+    made about the database, oldest first, each with its time on this node's clock."""
 
     app: str
     name: str
@@ -121,8 +122,8 @@ class KeyView:
 
 
 def keys(state: NodeState) -> tuple[KeyView, ...]:
-    """Return all API keys of the directory, sorted by application, name and id. Keys in a node's
-    settings are not among them, because they belong to that node alone."""
+    """Return all API keys of the directory, sorted by application, name and id. The keys in a
+    node's settings file are not among them, because they belong to that node alone."""
     views = [_key(key) for key in state.keys.values()]
     return tuple(sorted(views, key=lambda view: (view.app, view.name, view.id)))
 
@@ -204,8 +205,9 @@ def _condition(turn: Turn, peer: Peer) -> tuple[str, str]:
 
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:
-    """Return the incarnations of the databases without a live quorum. Replicas that were set aside
-    may be all that is left of these databases, so such replicas are not deleted yet."""
+    """Return the incarnations of the databases of which no majority of the members is live. A
+    replica that this node has set aside may be all that is left of such a database, so the caller
+    must not delete it yet."""
     turn = Turn(state, now)
     without = (
         group.records
@@ -216,8 +218,8 @@ def scarce(state: NodeState, now: int) -> frozenset[str]:
 
 
 def replicated_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
-    """Return whether other nodes have all the replicas that this database should have, and are
-    healthy."""
+    """Return whether this node is no member of the database, and the database has as many replicas
+    as it should have on other nodes that are live and healthy."""
     record = state.records.get(incarnation)
     if record is None or state.config.peer in record.peers or record.phase == "quarantined":
         return False
@@ -234,9 +236,9 @@ def replicas(state: NodeState) -> tuple[DatabaseView, ...]:
 
 
 def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[Record], str]:
-    """Return the records of the first ``limit`` names ``app/name`` that begin with ``prefix`` and
-    come after ``cursor``, in that order. Also returns the next page's cursor, or "" after the
-    last."""
+    """Return one page of the list of databases: the records of the first ``limit`` names
+    ``app/name`` that begin with ``prefix`` and sort after ``cursor``. Also returns the cursor of
+    the next page, or "" if this is the last."""
     labels, more = state.catalog.names.page(prefix, cursor, limit)
     records: list[Record] = []
     for label in labels:
@@ -248,7 +250,8 @@ def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[R
 def names(
     state: NodeState, app: str, prefix: str = "", cursor: str = "", limit: int = limits.BOUNDLESS
 ) -> tuple[tuple[str, ...], str]:
-    """Return a :func:`page` of one application's names, without ``app/`` (R35)."""
+    """Like :func:`page`, but return only the names of one application's databases, and the next
+    cursor. The names, ``prefix`` and the cursors have no leading ``app/`` (R35)."""
     records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
     created = dict.fromkeys(record.creation.name for record in records)
     return tuple(created), after.removeprefix(f"{app}/")
@@ -260,7 +263,8 @@ def paused(state: NodeState) -> int:
 
 
 def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView, ...]:
-    """Return the databases of these records, sorted by name."""
+    """Return a view of each of these records' databases, with the state of this node's replica if
+    it has one, sorted by name."""
     views = [_database(record, state.replicas.get(record.incarnation)) for record in records]
     return tuple(sorted(views, key=lambda view: (f"{view.app}/{view.name}", view.incarnation)))
 

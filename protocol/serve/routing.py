@@ -1,8 +1,8 @@
 """Routes clients to the members' gateways when this node has no usable replica.
 
-A forwarded query never gets a route. A hibernating database is woken first, with one intent
-for all waiting clients that names the sleep that it ends (P40). A node that is no member only
-sends intents, and never mints an epoch (P8)."""
+A query that another node has forwarded is never forwarded again. A hibernating database is woken
+first. One wake intent serves all waiting clients, and names the sleep that it ends (P40). A node
+that is no member only sends intents, and never requests an epoch (P8)."""
 
 from __future__ import annotations
 
@@ -71,15 +71,16 @@ def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
         if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
             is_avoided = peer in turn.state.away or "gateway" in turn.state.blocked.get(peer, ())
             missed = (turn.now - view.last_seen) // turn.state.heartbeat_interval(peer)
-            own = derived(b"", "hop", turn.me, record.incarnation, peer)
-            place = is_avoided, missed, peer != leader, own
+            tie_breaker = derived(b"", "hop", turn.me, record.incarnation, peer)
+            place = is_avoided, missed, peer != leader, tie_breaker
             ranked[place] = Hop(peer, view.gateway, view.fingerprint)
     return tuple(ranked[place] for place in sorted(ranked))
 
 
 def _usable_members(turn: Turn, record: Record) -> Sequence[Peer]:
-    """Return the members without the degraded ones, if the others can do without them (P82). A
-    member whose disk hangs may still believe that it leads, and a write there would be in doubt."""
+    """Return the members to which queries may be forwarded. Degraded members are left out if the
+    others are a quorum, except for the known leader (P82). A member whose disk hangs may still
+    believe that it leads, and a write there would be in doubt."""
     degraded = turn.state.degraded
     if not degraded or not enough(health.fit_to_lead(turn, record.peers), record):
         return record.peers
@@ -95,8 +96,8 @@ def _known_leader(turn: Turn, record: Record) -> Peer:
 
 
 def _members(turn: Turn, record: Record) -> str:
-    """Describe the members and the state of their gateways, which an operator needs to know first
-    (R61)."""
+    """List the database's members for an error message, each with the reason why it cannot serve if
+    one is known (R61)."""
     members: list[str] = []
     for peer in record.peers:
         view = turn.state.peers.get(peer)
@@ -123,6 +124,8 @@ def would_wake(turn: Turn, record: Record) -> bool:
 
 
 def _seek(turn: Turn, record: Record, request: int) -> None:
+    """Queue a request until some member of the database is awake and reachable, and wake the
+    database if it hibernates."""
     creation = record.creation
     if would_wake(turn, record) and (error := overload.shortage(turn, creation.app)):
         room.wait(turn, creation.app, creation.name, [request], error)
@@ -144,6 +147,7 @@ def _seek(turn: Turn, record: Record, request: int) -> None:
 
 
 def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
+    """Send a wake intent if the database hibernates, and set the timer for the next attempt."""
     if record.phase == "hibernating":
         seeking.epoch = record.version.epoch
         turn.broadcast(WakeIntent(record.incarnation, seeking.epoch))
@@ -179,8 +183,8 @@ def on_seek(turn: Turn, incarnation: str) -> None:
 
 
 def on_live(turn: Turn, peer: Peer) -> None:
-    """Route the clients that were waiting for a member to be reachable, now that its heartbeat has
-    arrived."""
+    """Route the requests that were waiting for a reachable member of one of the databases on
+    ``peer``, now that its heartbeat has arrived."""
     for incarnation in [
         sought for sought in turn.state.seeking if peer in turn.state.records[sought].peers
     ]:
@@ -191,8 +195,9 @@ def on_live(turn: Turn, peer: Peer) -> None:
 
 
 def on_record(turn: Turn, record: Record) -> list[int]:
-    """Return the requests that waited for a wake and must now be retried. There are none while the
-    database is still asleep."""
+    """Handle a new record of a database that local requests wait to reach on other nodes. Returns
+    the requests that the caller must now retry. There are none while the database is still
+    asleep."""
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
         return []

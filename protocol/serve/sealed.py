@@ -1,8 +1,8 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
-Only a sealed copy is read, and a start first revokes every reader (P34). Each permit follows a
-proof that the copy is current (P35). A node without a copy names the members instead, and wakes
-nothing.
+The *copy* is the database file that the replica's last clean stop has left. It is read only if it
+is sealed, and a start first revokes every reader (P34). Each permit follows a proof that the copy
+is current (P35). A node without a copy names the members instead, and wakes nothing.
 
     clean stop → sealed by the record → a worker's request → proof → permit
     start requested → permits revoked → acknowledged → Start
@@ -29,8 +29,9 @@ from protocol.wire.records import Record, Seal
 
 
 def keep(turn: Turn, replica: Replica, clean: bool) -> None:
-    """Keep the copy that a clean stop has left, after the process that voted has exited. The copy's
-    epoch and index are noted, so that they can be compared with the seal."""
+    """After rqlited has exited for a sleep, remember the epoch and the Raft index of the database
+    file, if the stop was ``clean``. The file may be read once the record has a seal with the same
+    values."""
     if clean:
         replica.gate.readers.keep(replica.stopping, replica.sleep.snapshot_index)
         seal = Seal(replica.stopping, replica.sleep.snapshot_index)
@@ -47,8 +48,9 @@ def find(turn: Turn, read: ReadSealed) -> Replica | None:
 
 
 def recover(turn: Turn, replica: Replica) -> None:
-    """Adopt the copy that an earlier process of this node left. No start can have begun since the
-    seal, because each first fences a higher epoch, durably (P41)."""
+    """Make a hibernating replica's sealed file readable again after a restart of the node, by
+    taking its epoch and index from the record. This is done only if no higher epoch is promised,
+    which shows that no start has begun since the seal (P41)."""
     seal = replica.record.seal
     if (
         seal is not None
@@ -62,7 +64,8 @@ def recover(turn: Turn, replica: Replica) -> None:
 
 
 def deny(turn: Turn, read: ReadSealed, replica: Replica | None) -> None:
-    """Respond that this node has no readable copy, and name the members that may have one."""
+    """Respond to a worker that this node has no sealed file that it may read, and name the members
+    that may have one."""
     if read.worker not in turn.state.workers:
         return
     hops = _elsewhere(turn, _named(turn, read), replica)
@@ -71,7 +74,8 @@ def deny(turn: Turn, read: ReadSealed, replica: Replica | None) -> None:
 
 
 def permit(turn: Turn, replica: Replica, worker: int) -> None:
-    """Let this worker read the copy, which was proven current after its request (P35)."""
+    """Let this worker read the sealed file. The caller must have confirmed with a majority, after
+    the worker's request, that the database still sleeps (P35)."""
     if worker not in turn.state.workers:
         return
     readers = replica.gate.readers
@@ -92,47 +96,51 @@ def _named(turn: Turn, read: ReadSealed) -> Record | None:
 
 
 def _elsewhere(turn: Turn, record: Record | None, replica: Replica | None) -> tuple[Hop, ...]:
-    """Return the members to try if this node has no data. A member that has data but no sealed
-    copy gets no hops, and wakes the database as usual."""
+    """Return the gateways of the members that may serve a sealed read, if this node has no data of
+    the database. The result is empty if there is no seal, or if this node has data, and the read
+    then wakes the database as usual."""
     if record is None or record.seal is None or not (replica is None or replica.membership.lost):
         return ()
     return routing.gateways(turn, record)
 
 
 def held(replica: Replica) -> Seal:
-    """Return the seal that describes the local copy."""
+    """Return the epoch and the Raft index at which this replica's database file was left by its
+    last clean stop."""
     return replica.gate.readers.pristine or Seal(
         replica.gate.readers.epoch, replica.gate.readers.index
     )
 
 
 def readable(replica: Replica) -> bool:
-    """Return whether the copy matches the seal (P34), during the sleep or the first start after
-    it."""
+    """Return whether workers may read the replica's database file. It must match the record's seal
+    (P34), and the replica must be asleep, or in its first start since that seal."""
     if replica.starting:
         return first_start(replica) and started(replica)
     return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
 
 def is_pristine(replica: Replica) -> bool:
-    """Return whether the sleep in the record has sealed the replica's files, and no run has been
-    ready or has ended since."""
+    """Return whether the replica's files are still those that the record's seal describes: no
+    rqlited has become ready or has exited here since."""
     seal = replica.record.seal
     return seal is not None and seal == replica.gate.readers.pristine
 
 
 def first_start(replica: Replica) -> bool:
-    """Return whether the replica is waking from a pristine copy."""
+    """Return whether the replica is starting for the first time since its files were sealed."""
     return replica.starting and is_pristine(replica)
 
 
 def started(replica: Replica) -> bool:
-    """Return whether the runtime has received the order to start, and no order to stop."""
+    """Return whether rqlited is starting: the runtime has been ordered to start it, and it is
+    neither ready nor stopping yet."""
     return replica.process.state == "starting" and replica.process.queued is None
 
 
 def unstarted(replica: Replica) -> bool:
-    """Return whether a start waits for readers or for admission."""
+    """Return whether the replica's start is still queued, because it waits for admission or for
+    readers of the sealed file to end."""
     return replica.process.queued is not None
 
 
@@ -141,14 +149,16 @@ def _about_to_start(replica: Replica) -> bool:
 
 
 def revoke(turn: Turn, replica: Replica) -> None:
-    """End all reading of the copy for good. From now on the copy no longer matches a seal."""
+    """End all reads of the sealed file, and allow no new ones until the next sealed sleep, because
+    the replica's files may have changed."""
     replica.gate.readers.pristine = None
     suspend(turn, replica)
 
 
 def suspend(turn: Turn, replica: Replica) -> None:
-    """End all readers, because a start will delete the file. If it is the first start since the
-    seal, the readers may return once that start has begun."""
+    """End all reads of the sealed file, because a start of rqlited will delete it. If it is the
+    first start since the seal, the workers are told to retry, since they may read again once that
+    start has begun."""
     retry = is_pristine(replica)
     end_current(turn, replica, retry=retry)
     readers = replica.gate.readers
@@ -159,13 +169,15 @@ def suspend(turn: Turn, replica: Replica) -> None:
 
 
 def revoked(replica: Replica) -> bool:
-    """Return whether no worker can have a reader."""
+    """Return whether every worker that was permitted to read the sealed file has closed it, so that
+    rqlited may start."""
     return not replica.gate.readers.workers
 
 
 def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
-    """Abandon the proof that the copy is current. Its clients take the normal path, which wakes the
-    database. With ``retry``, they repeat their read instead."""
+    """Abandon the round that asks the members whether the database still sleeps, and deny the reads
+    that wait for it. Those reads then wake the database or, with ``retry``, request the sealed file
+    again."""
     work, replica.gate.current = replica.gate.current, None
     if work is not None:
         turn.cancel("current", replica.incarnation)

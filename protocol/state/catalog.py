@@ -1,7 +1,8 @@
 """Indexes of the directory, by name and by members, so that nothing has to walk all databases.
 
 They are derived from the records, kept up to date as those change, and never stored. Most databases
-have the same few sets of members, so health is judged once for each set."""
+have the same few sets of members, so the status and the repairs examine each set of members only
+once."""
 
 from __future__ import annotations
 
@@ -16,11 +17,14 @@ from protocol.ids import Peer
 from protocol.wire.records import Phase, Record
 
 _AFTER_ALL: Final = "\U0010ffff"
+"""The highest Unicode character. A prefix with this appended sorts after all names that begin with
+that prefix."""
 
 
 @define
 class SortedSet:
-    """Strings in ascending order, with a binary search for ranges."""
+    """A set of strings that is kept sorted, so that a page of them can be found by binary
+    search."""
 
     _items: list[str] = Factory(list[str])
 
@@ -70,19 +74,20 @@ class Group:
 
     @property
     def example(self) -> Record:
+        """Any one record of the group. What is true of its phase and members is true of all."""
         return next(iter(self.records.values()))
 
 
 @define
 class Catalog:
     names: SortedSet = Factory(SortedSet)
-    """The ``app/name`` of every database. A name counts once, even if it has several databases
-    (P15)."""
+    """The ``app/name`` of every database. A name is listed once, even if a conflict has given it
+    several databases (P15)."""
     per_app: Counter[str] = Factory(Counter[str])
-    """For each application, how many of ``names`` it has."""
+    """For each application, the number of its database names."""
     per_node: Counter[Peer] = Factory(Counter[Peer])
-    """For each node, the number of databases of which it is a member, whether it has joined or
-    not."""
+    """For each node, the number of databases whose records list it, as a member or as a candidate
+    that has not joined yet."""
     _groups: dict[_Key, Group] = Factory(dict[_Key, Group])
     _group_of: dict[str, Group] = Factory(dict[str, Group])
 

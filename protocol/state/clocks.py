@@ -1,7 +1,8 @@
 """The causal context of the directory: which creations this node has seen.
 
 It is a version vector with exceptions (P20). It distinguishes a dropped database from an unknown
-one without tombstones: *seen but absent means dropped*.
+one without tombstones: if a node has seen a database's creation but has no record of it, the
+database was dropped.
 """
 
 from __future__ import annotations
@@ -19,8 +20,9 @@ from protocol.wire.rows import Seen
 
 @define
 class Context:
-    """A set of dots, as ordered runs for each store id. An aborted creation leaves a gap for ever.
-    With runs, a gap has a constant cost, however many creations follow it."""
+    """The set of the creations that this node has seen, each identified by a :class:`Dot`. For each
+    store id, their numbers are kept as sorted ranges (*runs*). An aborted creation leaves a gap for
+    ever, but costs only one more range, however many creations follow it."""
 
     _runs: dict[str, list[tuple[int, int]]] = Factory(dict[str, list[tuple[int, int]]])
 
@@ -34,8 +36,8 @@ class Context:
         )
 
     def add(self, dot: Dot) -> bool:
-        """Add one dot, and return whether it is new. If so, the caller must write its store's
-        :meth:`row`."""
+        """Add a dot, and return whether it is new. If so, the caller must store the :meth:`row` of
+        ``dot.store`` durably."""
         if dot in self:
             return False
         runs = self._runs.setdefault(dot.store, [])
@@ -53,13 +55,15 @@ class Context:
         return True
 
     def row(self, store: str) -> Seen:
+        """Return the row that stores which creations of ``store`` this node has seen."""
         runs = self._runs.get(store, [])
         if runs and runs[0][0] == 1:
             return Seen(store, runs[0][1], tuple(chain.from_iterable(runs[1:])))
         return Seen(store, 0, tuple(chain.from_iterable(runs)))
 
     def load(self, row: Seen) -> None:
-        """Load one store's row. Raises ValueError if its runs are not in order."""
+        """Add the dots of a stored row, at boot. Raises ValueError if its ranges are not in
+        ascending order."""
         ends = (*((1, row.upto) if row.upto else ()), *row.beyond)
         runs = list(zip(ends[::2], ends[1::2], strict=True))
         if any(last < first for first, last in runs) or any(
@@ -70,7 +74,8 @@ class Context:
         self._runs[row.store] = runs
 
     def is_fragmented(self, store: str) -> bool:
-        """Return whether a store's row has so many gaps that writing it is expensive."""
+        """Return whether the numbers seen of this store's creations have so many gaps that writing
+        their row is expensive."""
         return len(self._runs.get(store, ())) > limits.FRAGMENTED_RUNS
 
     def fragmented_stores(self) -> list[str]:

@@ -24,8 +24,8 @@ from protocol.wire.versions import ClusterVersion
 def violations(
     state: NodeState, stored: Mapping[str, bytes], decode: Callable[[bytes], Any]
 ) -> Iterator[str]:
-    """Yield a sentence for each missing, outdated or surplus row. The result is only meaningful
-    while no commit is in progress."""
+    """Compare the ``stored`` rows with the node's state, and yield a sentence for each row that is
+    missing, outdated or surplus. The result is only meaningful while no commit is in progress."""
     wanted = dict(_rows(state))
     for key, row in wanted.items():
         if key not in stored:
@@ -35,7 +35,7 @@ def violations(
     for key in stored.keys() - wanted.keys():
         if not key.startswith("seen/"):
             # The rows of the causal context are skipped, because each covers many dots.
-            yield f"{key} is on the disk, and stands for nothing"
+            yield f"{key} is on the disk, but not in the node's state"
 
 
 def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:

@@ -16,15 +16,17 @@ from protocol.wire.rows import Seen
 
 @frozen
 class Founding:
-    """The directory of a cluster at its founding."""
+    """The databases, API keys and limits that a new cluster begins with, such as those of the
+    backup from which it is restored."""
 
     records: tuple[Record, ...] = ()
     keys: tuple[ApiKey, ...] = ()
     limits: tuple[AppLimit, ...] = ()
 
     def writes(self) -> list[Write]:
-        # A store of an earlier cluster creates nothing any more, so its other databases count as
-        # dropped. Gaps for them would make the causal context large for ever (P20).
+        # The stores of the earlier cluster will create no more databases. So all their creations up
+        # to the newest are marked as seen, and those without a record count as dropped. Gaps for
+        # those would keep the causal context large for ever (P20).
         newest = dict(sorted(record.creation.dot for record in self.records))
         rows = (
             *((f"seen/{store}", Seen(store, n)) for store, n in newest.items()),

@@ -1,7 +1,8 @@
 """The state of one node, as plain mutable values that only ``Node.step`` changes.
 
-Durable values are rebuilt from the store at boot. Invariants depend on the others ending with the
-process: a vote, for example, must not outlive it (P32). Times are in µs on the node's clock.
+The values that are called *durable* are loaded from the store at boot. All others are lost when the
+node's process ends, and some rules depend on that: a vote to hibernate, for example, must be void
+after a restart (P32). Times are in µs on the node's monotonic clock.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ from protocol.wire.versions import UNKNOWN, Versions
 
 @frozen
 class OrphanedData:
-    """Data on this node's disk that belongs to none of its replicas, and when that was noticed."""
+    """A database directory on this node's disk that belongs to none of its replicas. ``since`` is
+    when a scan first found it."""
 
     internal: str
     since: int
@@ -54,7 +56,8 @@ class OrphanedData:
 
 @define
 class Pending:
-    """A name for which clients of this node wait, and the attempt to create it."""
+    """A database that does not exist yet, and whose creation this node requests for the clients in
+    ``waiters``."""
 
     app: str
     name: str
@@ -65,24 +68,28 @@ class Pending:
 
     @property
     def waits(self) -> bool:
+        """Whether the creation has not been requested yet, because this node is still syncing."""
         return self.begun < 0
 
 
 @define
 class Seeking:
-    """A remote database for which local clients wait, because it sleeps or none of its members is
-    live. This state is volatile."""
+    """The requests of this node's clients that wait for a database on other nodes, because it
+    hibernates or none of its members is live."""
 
     begun: int
     deadline: int
     epoch: int = 0
-    """The epoch of the sleep that the wake intent named (P40)."""
+    """The epoch of the hibernation that this node's wake intent has named (P40), or 0 if it has
+    sent no intent."""
     waiters: list[int] = Factory(list[int])
 
 
 @define
 class RoomWait:
-    """A request whose wake or creation waits for admission. This state is volatile."""
+    """A request that waits until there is a free slot of ``max_databases``, and the CPU time, to
+    wake or create its database. ``shortage`` and ``detail`` are the error that it gets at
+    ``deadline``."""
 
     app: str
     name: str
@@ -93,13 +100,16 @@ class RoomWait:
     queued: bool = True
     """Whether the request is in the queue. It is not while it is being retried."""
     not_before: int = 0
+    """After a creation has found the other nodes full, it is not tried again before this time."""
     in_overload: bool = False
-    """Whether the request has found a standing queue, and so has a shorter deadline."""
+    """Whether the queue showed a lasting overload when the request arrived. If so, the request has
+    a shorter deadline."""
 
 
 @define
 class Inquiry:
-    """The lookup of an unknown name at the other nodes, for one client."""
+    """A lookup for one client, in which this node queries the others about a database name that it
+    does not know."""
 
     request: int
     app: str
@@ -107,9 +117,11 @@ class Inquiry:
     internal: str
     begun: int
     describes: bool = False
-    """Whether the client only wants the database to be described, and not opened."""
+    """Whether the request is a ``DescribeDatabase``, which needs only the database's incarnation
+    and token generation, and not a query."""
     answers: dict[str, bool] = Factory(dict[str, bool])
-    """The nodes that do not know the name either, and whether each of them is sure."""
+    """The nodes that have responded that they have no record of the name. The value is false if the
+    node has stored a creation of it, and so cannot be sure that it does not exist."""
 
 
 RevocationPhase = Literal["read", "reserve", "publish"]
@@ -126,40 +138,47 @@ class Revocation:
     """The deadline of the current phase."""
     phase: RevocationPhase = "read"
     generation: int = 0
-    """The new token generation, which is above every reserved generation that was read."""
+    """The token generation that this revocation is going to publish. It is above every reserved
+    generation that the nodes have reported."""
     confirmed: set[Peer] = Factory(set[Peer])
     """The nodes that have completed the current phase."""
 
 
 @define
 class Exchange:
-    """Anti-entropy with one peer, which lasts until everything that the peer has listed is
-    compared. A large exchange has several rounds. All fields except ``cursor`` and ``advanced``
-    describe the current round."""
+    """This node's progress in syncing its directory from one peer (anti-entropy). It lasts until
+    all records that the peer has listed are compared, which takes several rounds if they are many.
+    All fields except ``cursor`` and ``advanced`` describe the current round."""
 
     number: int
     begun: int
     pages: set[int] = Factory(set[int])
+    """The numbers of the peer's pages that have arrived."""
     total: int | None = None
+    """How many pages the peer has sent, or None until its ``SyncDone`` has arrived."""
     batches: dict[int, tuple[str, ...]] = Factory(dict[int, tuple[str, ...]])
-    """The wanted incarnations of each batch whose response is outstanding, by its number."""
+    """For each ``SyncWant`` that the peer has not responded to yet, by its batch number, the
+    incarnations whose records it has requested."""
     sent: int = 0
     whole: bool = False
-    """Whether the peer says that its store is whole."""
+    """Whether the peer has reported that its store has all promises that it ever made. Only then
+    does its directory count towards this node's sync."""
     cursor: SyncCursor = SYNC_START
-    """Everything before this cursor has been merged from a whole store."""
+    """Where the current round begins. All that comes before it has been merged already, from a
+    store that had lost no promises."""
     rest: SyncCursor | None = None
     advanced: int = 0
     """When the exchange last moved on to a further round. It is 0 if that has not happened, or if
     the exchange is queued."""
     queued: bool = False
-    """Whether the next round waits for another exchange to end."""
+    """Whether the next round is postponed until this node's exchange with another peer has ended,
+    so that the same records are not fetched twice."""
 
 
 @frozen
 class Refused:
-    """The versions announced by a node whose release does not fit the cluster, and when it
-    announced them (P75)."""
+    """The versions of a node whose heartbeat was rejected because its release does not fit the
+    cluster, and when that heartbeat arrived (P75)."""
 
     versions: Versions
     at: int
@@ -167,7 +186,8 @@ class Refused:
 
 @define
 class PeerView:
-    """Another node's last heartbeat, and when it arrived."""
+    """What another node has reported in its last heartbeat. ``last_seen`` is when that heartbeat
+    arrived."""
 
     last_seen: int
     reachable: frozenset[Peer]
@@ -177,14 +197,15 @@ class PeerView:
     """Whether the node is syncing, and so does not promise anything yet (P61)."""
     known: frozenset[Peer] = frozenset()
     process: str = ""
-    """The process that sent the heartbeat (P63)."""
+    """The random id of the process that sent the heartbeat. It changes with each start of that node
+    (P63)."""
     twin: str = ""
-    """The process that the sender named as another one under the same peer id (P63)."""
+    """The id of a second process under the same peer id, if the heartbeat has named one (P63)."""
     former: str = ""
-    """The previous process under this peer id (P63)."""
+    """The id of the process that sent this peer's heartbeats before ``process`` did (P63)."""
     whole: bool = True
-    """Whether the node's store has all that the cluster knew, which means that it is not new and
-    was not lost (P61)."""
+    """Whether the node's store has all promises that the node has ever made. That is false for a
+    new store, or one that replaces a lost store, until it has synced (P61)."""
     decommissioning: bool = False
     zone: str = ""
     stored: int = 0
@@ -201,7 +222,8 @@ class PeerView:
     """The bytes that the node has free for further replicas."""
     load: Load | None = None
     slots: int = 0
-    """The node's free slots of ``max_databases``, and those that its awake replicas have."""
+    """The number of the node's free slots of ``max_databases``, plus the number of its awake
+    replicas."""
     interval: int = 0
     leader_timeout: int = 0
     """``interval`` and ``leader_timeout`` are 0 if the node's release does not announce them."""
@@ -209,7 +231,8 @@ class PeerView:
 
 @define
 class Unhealthy:
-    """A period in which a node is unhealthy, with the probation that follows it (P78)."""
+    """A period in which a node is unhealthy. It includes the *probation* after the node's recovery,
+    during which no replica moves there (P78)."""
 
     since: int
     condition: Condition | None = None
@@ -218,12 +241,15 @@ class Unhealthy:
     changed_at: int = 0
     """When the present condition began."""
     closed_ports: tuple[Port, ...] = ()
-    """The ports that are the cause of the condition, if any are."""
+    """If the node is unhealthy because connections to or from it fail, the kinds of ports at which
+    they do."""
 
 
 @frozen
 class OfferedSpace:
-    """Bytes that this node has offered for a replica, while the members had this ``stamp``."""
+    """Disk space of ``size`` bytes that this node has reserved for a replica that it has offered to
+    take. The offer expires at ``until``, or when the database's list of members no longer has the
+    version ``stamp``."""
 
     size: int
     stamp: Stamp
@@ -241,26 +267,30 @@ class NodeState:
     promised: int = 0
     trail: tuple[ProcessMark, ...] = ()
     whole: bool = False
-    """Whether the store holds all that this peer ever promised. Every field of
-    :class:`protocol.wire.rows.Identity` is durable."""
+    """Whether the store has all promises that this node has ever made. This field and the five
+    before it are durable, and :class:`protocol.wire.rows.Identity` explains them."""
     entropy: bytes = b""
     process: str = ""
-    """The id of this process. Each process draws a new one (P63)."""
+    """A random id of the node's current process, which is new after each start (P63)."""
     twin: str = ""
-    """Another process that peers have reported under this node's peer id, or empty (P63)."""
+    """The id of a second process that peers have seen under this node's peer id, or empty (P63)."""
     workers: set[int] = Factory(set[int])
     records: dict[str, Record] = Factory(dict[str, Record])
+    """The directory: the record of every database in the cluster, by incarnation. It is durable."""
     by_name: dict[str, list[str]] = Factory(dict[str, list[str]])
-    """The living incarnations of each internal name. A name has more than one only after a split
-    (P15)."""
+    """For each internal name, its incarnations that have not been dropped. A name has more than one
+    only after a conflict, as when a cluster was split by hand (P15)."""
     context: Context = Factory(Context)
     names: dict[str, NamePromise] = Factory(dict[str, NamePromise])
+    """This node's promises for the creation of database names, by internal name. They are
+    durable."""
     replicas: dict[str, Replica] = Factory(dict[str, Replica])
     pending: dict[str, Pending] = Factory(dict[str, Pending])
     seeking: dict[str, Seeking] = Factory(dict[str, Seeking])
-    """By incarnation: the databases of other nodes for which clients of this node wait."""
+    """The waits of this node's clients for databases on other nodes, by incarnation."""
     room_waits: dict[int, RoomWait] = Factory(dict[int, RoomWait])
-    """The requests that have found no slot, by request, until each is answered."""
+    """The requests whose wake or creation could not be admitted at once, by their number. An entry
+    stays until its request is answered."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
     """The drops that operators have ordered at this node, by incarnation."""
     restoring: dict[str, Restoring] = Factory(dict[str, Restoring])
@@ -269,80 +299,96 @@ class NodeState:
     """The reconfigurations that this node coordinates, by incarnation. The coordinator of a
     recovery needs no replica."""
     tasks: dict[int, Task] = Factory(dict[int, Task])
-    """The tasks that are under way, by the ``request`` of their effects."""
+    """This node's unfinished work for the coordinators of reconfigurations, by the ``request``
+    number in the effects that do the work."""
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
     """The data on this node's disk that belongs to no replica, by incarnation."""
     forwarded: set[int] = Factory(set[int])
-    """Open requests from other nodes' gateways. They are never forwarded again."""
+    """The unanswered requests whose queries came from other nodes' gateways. They are never
+    forwarded again."""
     lookups: set[int] = Factory(set[int])
-    """Unanswered requests for which no database is created (R23)."""
+    """The unanswered requests that must not create their database if it does not exist (R23)."""
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
     creations: dict[str, CreationRound] = Factory(dict[str, CreationRound])
     leases: dict[str, Lease] = Factory(dict[str, Lease])
-    """The slots that are reserved for this node's offers, by internal name."""
+    """The slots of ``max_databases`` that this node has reserved for the new databases that it has
+    offered to host, by internal name. They have nothing to do with read leases."""
     fetching: dict[str, tuple[int, Peer]] = Factory(dict[str, tuple[int, Peer]])
-    """For the incarnation of each creation, the request that fetches its origin, and its
-    coordinator."""
+    """The new databases whose initial contents this node is fetching, by incarnation. Each value is
+    the ``request`` number of the fetch, and the coordinator that waits for it."""
     timers: Timers = Factory(Timers)
     known: tuple[Peer, ...] = ()
-    """The nodes over which a creation's majority is counted, sorted. They are durable, or come from
-    ``config``."""
+    """The sorted peer ids of the cluster's nodes, including this one. A majority of the nodes is
+    counted over these. They come from the stored rows in ``nodes``, and from ``config``."""
     nodes: dict[Peer, Known] = Factory(dict[Peer, Known])
-    """The rows of the other known nodes: those that sent a heartbeat, or were named in one."""
+    """The stored row of each other known node. A node becomes known by its own heartbeat, or when
+    another node's message lists it."""
     retired: set[Peer] = Factory(set[Peer])
     """The nodes that were removed from the cluster for good. The set is durable (P64)."""
     decommissioning: bool = False
     """Whether this node is being decommissioned. The flag is durable (R68)."""
     stopping: bool = False
     stopping_since: int = 0
-    """Whether this process was told to stop, and when (R68)."""
+    """``stopping`` says whether the node has been requested to shut down, and this is the time of
+    that request (R68)."""
     may_exit: bool = False
-    """Whether it has finished preparing for that (:mod:`protocol.dispatch.shutdown`)."""
+    """Whether the stopping node has handed over its leaders and waited for its clients, as far as
+    it could, so that its process may exit (:mod:`protocol.dispatch.shutdown`)."""
     forgotten: dict[str, dict[Peer, int]] = Factory(dict[str, dict[Peer, int]])
-    """For each incarnation whose promises were lost with an earlier store, the promises
-    that the other members have reported (P62). The keys are durable."""
+    """The databases for which this node has lost its promises with an earlier store, by
+    incarnation. Each value has the highest epoch that each other member has reported so far (P62).
+    Only the keys are durable."""
     peers: dict[Peer, PeerView] = Factory(dict[Peer, PeerView])
     away: dict[Peer, int] = Factory(dict[Peer, int])
     """For each node in a planned stop, when it expects to be back (R68)."""
     down_since: dict[Peer, int] = Factory(dict[Peer, int])
     """For each known node that is down, when this node noticed that."""
     repairs: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
-    """The reconfigurations that this node has begun to change members (P69), by incarnation."""
+    """The reconfigurations that this node has begun in order to change a database's members without
+    a wake (P69), by incarnation."""
     repair_queue: list[str] = Factory(list[str])
-    """The hibernating databases that wait for such a repair. The last in the list is repaired
-    next."""
+    """The incarnations of the hibernating databases whose members this node is going to change. The
+    last in the list is repaired next."""
     rebalancing: Backoff = Factory(Backoff)
-    """Rebalancing may begin at ``until``, if the nodes are still the same then."""
+    """The wait before replicas may be rebalanced. It ends at ``until``, and begins again whenever
+    the cluster's nodes change, or one of them is not healthy."""
     balance: Balance = Factory(Balance)
     handovers: dict[str, Handover] = Factory(dict[str, Handover])
-    """The handovers that are under way, by incarnation."""
+    """The planned transfers of leadership from this node that are under way, by incarnation."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
-    """For each sleeping database of which this node is a member without data, when the node next
-    reports that."""
+    """The hibernating databases of which this node is a member, but has no data, by incarnation.
+    Each value says when the node next reports that to the other members."""
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
+    """The replicas whose logs may have writes that the bucket lacks, by incarnation."""
     receipts: dict[str, UploadReceipt] = Factory(dict[str, UploadReceipt])
-    """The uploads and their receipts are both kept by incarnation. The receipts are durable."""
+    """How much of each replica's log is known to be in the bucket, by incarnation. This is
+    durable."""
     evict_at_boot: int = 0
-    """The value in ``evict_at`` of the replicas that nobody has used since the boot."""
+    """The time of the boot plus ``evict_after``. If a replica still has this time in ``evict_at``,
+    nobody has used it since the boot."""
     evict_at: dict[str, int] = Factory(dict[str, int])
-    """For each incarnation, when it will have been unused for ``evict_after``. The earliest comes
-    first."""
+    """The queue of evictions to the bucket: for each incarnation, when it will have been unused for
+    ``evict_after``. The earliest comes first."""
     evicting: set[str] = Factory(set[str])
-    """The incarnations whose eviction this node has begun (H7)."""
+    """The incarnations that this node has begun to evict to the bucket (H7)."""
     vanished: set[str] = Factory(set[str])
-    """Databases that sleep here, and whose data the last scan of the disk did not find."""
+    """The incarnations of this node's hibernating replicas whose directories the last scan of the
+    disk did not find."""
     unhealthy: dict[Peer, Unhealthy] = Factory(dict[Peer, Unhealthy])
     """The nodes that are unhealthy or on probation, this one included (P78)."""
     degraded: dict[Peer, Degradation] = Factory(dict[Peer, Degradation])
     """The nodes that have a gray failure, this one included (P82)."""
     outbreak_at: int = 0
-    """When some nodes were last unhealthy, and the healthy ones were no majority."""
+    """The last time at which some node was unhealthy, and the healthy nodes were not a majority.
+    The wait before an unhealthy node is replaced does not begin earlier than this."""
     rqlited_error: str = ""
     """Why rqlited cannot be started here, or empty."""
     blocked: dict[Peer, tuple[Port, ...]] = Factory(dict[Peer, tuple[Port, ...]])
-    """The ports of other nodes to which this one cannot connect. No entry is empty."""
+    """For each other node with a port to which this node cannot connect, the kinds of those
+    ports."""
     ports_checked: dict[Peer, str] = Factory(dict[Peer, str])
-    """For each other node, the process whose ports this one has last tried."""
+    """For each other node, the id of the process that was running there when this node last tried
+    to connect to its ports."""
     offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
     """The disk space that this node has offered for replicas, by incarnation."""
     disk_short: bool = False
@@ -350,88 +396,107 @@ class NodeState:
     disk_exhausted: bool = False
     """Whether so little of the reserve is left that no member of a replicated database starts."""
     disk_spare: int = limits.BOUNDLESS
+    """The free bytes of this node's disk above its reserve."""
     disk_stored: int = 0
+    """The bytes of all replicas on this node."""
     versions: Versions = UNKNOWN
-    """``prepared`` and ``active`` are durable (P75). Use a format of protocol version *n* only if
-    ``versions.written >= n``."""
+    """This node's release and protocol versions, of which ``prepared`` and ``active`` are durable
+    (P75). Use a format of protocol version *n* only if ``versions.written >= n``."""
     refused: dict[Peer, Refused] = Factory(dict[Peer, Refused])
     rejected_peers: set[Peer] = Factory(set[Peer])
-    """The nodes that were rejected because they belong to another cluster, or exceed the limit.
-    Each is logged once."""
+    """The nodes that were rejected because they belong to another cluster, or because this cluster
+    has the maximum number of nodes. They are remembered so that each is logged only once."""
     syncing: bool = False
     sync_reason: str = ""
     """Why this node is still syncing, as last logged."""
     synced: set[Peer] = Factory(set[Peer])
-    """Nodes whose directories this process has merged (P61)."""
+    """The other nodes whose directories this node has merged completely since its boot (P61)."""
     witnesses: set[Peer] = Factory(set[Peer])
-    """The nodes for which starts still wait, because they have not checked this store since the
-    boot (P71)."""
+    """The peers that have not yet confirmed since the boot that this node's store was not rolled
+    back. The starts of replicas wait briefly for them (P71)."""
     absent_witnesses: set[Peer] = Factory(set[Peer])
-    """The joined nodes that have sent no message since the boot."""
+    """The other joined nodes from which no message has arrived since the boot. Each checks this
+    node's store for a rollback when it returns."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
-    """For each node that responded that it has not joined, its store, if that is the node's first
-    store (P61)."""
+    """The nodes that have responded to a sync that they have not finished their own first sync. The
+    value is the node's store id if that is its first store, and otherwise empty (P61)."""
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
     sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])
-    """The living incarnations of each dot. A dot has more than one only if a store was cloned
-    (P14)."""
+    """For each dot (a store id and the number of a creation), its incarnations that have not been
+    dropped. A dot has more than one only if a store was cloned (P14)."""
     hashes: dict[str, int] = Factory(dict[str, int])
+    """The hash of each record in the directory's Merkle tree, by incarnation."""
     in_leaf: dict[int, set[str]] = Factory(dict[int, set[str]])
-    """The incarnations in each leaf of the digest tree."""
+    """The incarnations in each leaf of the directory's Merkle tree, by the leaf's number."""
     leaves: dict[int, int] = Factory(dict[int, int])
-    """The leaves of the digest tree that are not empty."""
+    """The hash of each leaf of the directory's Merkle tree that is not empty, by the leaf's
+    number."""
     keys: dict[str, ApiKey] = Factory(dict[str, ApiKey])
     """Every API key ever known, even if revoked or expired, by SHA-256 in hex. Durable (P23)."""
     quotas: dict[str, AppLimit] = Factory(dict[str, AppLimit])
     """The limits of applications, by ``app/kind``. Durable (R69)."""
     revocations: dict[str, Revocation] = Factory(dict[str, Revocation])
-    """The revocations that this node coordinates, by their ``round``."""
+    """The revocations of tokens that this node coordinates, by the ``round`` in their messages."""
     described: set[str] = Factory(set[str])
-    """The living incarnations that a gateway worker has looked up, so that it must learn of their
-    drop (P24)."""
+    """The incarnations that a gateway worker has looked up, and may have cached to check tokens.
+    The workers must be notified when one of these is dropped (P24)."""
     history_grace: dict[str, int] = Factory(dict[str, int])
-    """For each application, until when its new size limit does not apply to its histories."""
+    """For each application whose size limit has changed, the time until which no history is deleted
+    because of that limit, in case the new value was a typing error."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
-    """The leaves of the digest tree of the API keys."""
+    """Like ``leaves``, for the Merkle tree of the API keys and the applications' limits."""
     root: bytes = b""
-    """The digest of all leaves. It is empty if a leaf has changed since, and must then be computed
-    again."""
+    """The cached root hash of the directory's Merkle tree. It is empty if a leaf has changed since
+    it was computed."""
     runs: int = 0
+    """A counter that gives each start of an rqlited its ``run`` number."""
     probes: int = 0
+    """A counter that gives probes and other effects a unique number, which their outcomes
+    repeat."""
     leader_checked_at: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each other node, when the last check of one of its leaders has begun. For this node, when
-    one of its leaders has last found its followers in order."""
+    """For each other node, when this node last began to check a Raft leader there. This node's own
+    entry is when one of its leaders last checked its followers, and found no reason to step
+    down."""
     last_message_at: dict[Peer, int] = Factory(dict[Peer, int])
     """When each other node's last message has arrived. It is recorded only while this node lags."""
     leases_requested: dict[Peer, int] = Factory(dict[Peer, int])
     """When this node has last requested a lease from each other node."""
     proofs: int = 0
+    """A counter that gives a unique number to each ``CurrentRound``, and to each stage of a
+    reconfiguration."""
     queued_starts: set[str] = Factory(set[str])
-    """The replicas with ``process.queued``."""
+    """The incarnations of the replicas whose rqlited waits to be started (``process.queued``)."""
     lag_at: int = 0
     """When ``lag`` was last updated."""
     lag: int = 0
-    """How late this node has recently been with its own work, on average."""
+    """The average delay with which the engine has recently handled its timers (µs). It shows how
+    overloaded this node is."""
     starting: set[str] = Factory(set[str])
-    """The replicas whose start holds an admission slot."""
+    """The incarnations of the replicas whose starting rqlited counts against the limit of
+    concurrent starts."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """The replicas that count against ``max_databases`` (see :meth:`load`)."""
+    """The incarnations of the replicas that have an rqlited process, or are about to have one. They
+    count against ``max_databases`` (see :meth:`load`)."""
     incomplete: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """The replicas that cannot serve (``membership.lost``)."""
+    """The incarnations of the replicas that cannot serve, for example because their data is missing
+    or damaged (``membership.lost``)."""
     of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
     """The number of replicas of each application."""
     alike: dict[Membership, SortedSet] = field(
         init=False, eq=False, repr=False, factory=dict[Membership, SortedSet]
     )
-    """The replicas by their members, so that a search for missing members need not walk all."""
+    """The incarnations of this node's replicas, grouped by their lists of members. A search for
+    missing members examines each group once, and not each replica."""
     troubled: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """Together with ``awake``, this set covers every replica that is ``Replica.troubled``. Code
-    that makes a hibernating replica troubled adds it here. The replica's next transition removes it
-    if it is healthy."""
+    """The incarnations of replicas that may have a problem (``Replica.troubled``). Each replica
+    that has one is in this set or in ``awake``, so the status need not walk all replicas. Code that
+    causes a problem of a hibernating replica must add it here. The replica's next transition
+    removes it if it is healthy by then."""
     catalog: Catalog = field(init=False, eq=False, repr=False, factory=Catalog)
     sorted_names: SortedSet = field(init=False, eq=False, repr=False, factory=SortedSet)
-    """The keys of ``names``, so that a round of anti-entropy need not scan them all."""
+    """The keys of ``names`` in sorted order, so that a round of a directory sync can take a page of
+    them without a scan."""
 
     def __attrs_post_init__(self) -> None:
         for internal in sorted(self.names):
@@ -457,12 +522,13 @@ class NodeState:
         )
 
     def put_name(self, promise: NamePromise) -> None:
-        """Add the promise of a name, or replace the earlier one. A promise is never removed."""
+        """Add this node's promise for the creation of a database name to ``names``, in place of any
+        earlier promise for that name. A promise is never removed."""
         self.names[promise.internal] = promise
         self.sorted_names.add(promise.internal)
 
     def add_replica(self, replica: Replica) -> None:
-        """Make this node a member of the database."""
+        """Add a replica to this node's state, and to the indexes of its replicas."""
         self.of_app[replica.record.creation.app] += 1
         self.replicas[replica.incarnation] = replica
         self.alike.setdefault(replica.record.membership, SortedSet()).add(replica.incarnation)
@@ -505,12 +571,14 @@ class NodeState:
         return view.interval if view is not None and view.interval else self.config.health_interval
 
     def living(self, internal: str) -> list[Record]:
+        """Return the records of all databases with this internal name, including quarantined
+        ones."""
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]
 
     def spare(self, without: str = "") -> int:
-        """Return the bytes for further replicas: what is free after the reserve, the headroom, the
-        offers and the copies in progress. Space that was promised to the incarnation ``without``
-        counts as free."""
+        """Return how many bytes of disk this node has for further replicas. That is the free space,
+        less the reserve, the headroom for growth, and the space promised to offers and to copies in
+        progress. Space that was promised to the incarnation ``without`` counts as free."""
         promised = {key: offer.size for key, offer in self.offered.items()}
         for key in self.incomplete:
             if self.replicas[key].membership.joining:
@@ -520,7 +588,7 @@ class NodeState:
         return max(0, self.disk_spare - headroom - sum(promised.values()))
 
     def load(self) -> int:
-        """Return the number that counts against ``max_databases``: the replicas that run or are
-        about to, and the open offers. Sleeping replicas cost only disk. Every heartbeat needs this
-        number, so it must be cheap to compute."""
+        """Return how many slots of ``max_databases`` are taken: by the replicas that run or are
+        about to, and by this node's offers to host new databases. Hibernating replicas take none.
+        Every heartbeat needs this number, so it must be cheap to compute."""
         return len(self.awake) + len(self.leases)

@@ -1,9 +1,9 @@
 """This node's replica of one database.
 
-A :class:`Replica` has one part for each concern. Any code may read a part, but only the folder
-that its docstring names writes it, and a few files of other layers. ``tests/test_architecture.py``
-lists those files, and checks the rule. Times are in microseconds on the node's clock. A field is
-volatile unless it is marked as durable.
+A :class:`Replica` has one part for each concern. Any code may read a part. It may be written only
+by the modules that its docstring names, and by a few files of other layers.
+``tests/test_architecture.py`` lists those files, and checks the rule. Times are in microseconds on
+the node's clock. A field is volatile unless it is marked as durable.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ STARTING: Final = ("creating", "waking")
 SERVING: Final = ("active", "idle", "replacing")
 
 Lost = Literal["", "missing", "damaged", "foreign", "unhealthy"]
+"""Why a member cannot serve, or "" if it can. ``MembershipState.lost`` explains the values."""
 ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace"]
+"""The purpose of a probe of rqlited, which selects the handler of its result
+(:func:`protocol.dispatch.outcomes.on_probed`)."""
 
 
 @define
@@ -36,10 +39,11 @@ class EpochState:
     """The highest epoch that this member has promised, and to whom. It is durable."""
     round: rounds.PromiseRound | None = None
     reported: int = 0
-    """The highest promise that members have reported. A coordinator requests the epoch after it
-    (P2)."""
+    """The highest epoch that any member has reported as promised. As a coordinator, this node
+    requests an epoch above it (P2)."""
     late_answers: int = 0
-    """The number of epochs in a row for which live members have not responded in time."""
+    """How many of this node's requests for an epoch have timed out in a row, although a majority of
+    the members was live. The timeout of the next request grows with this number."""
 
 
 @define
@@ -53,65 +57,75 @@ class ProcessState:
     run: int = 0
     """The number that identifies this run of rqlited. Outcomes of an earlier run are ignored."""
     probe: tuple[int, ProbeFor] = (0, "idle")
-    """The token and the purpose of the last probe."""
+    """The token and the purpose of the last probe of rqlited's status. A result with another token
+    is ignored."""
     queued: Start | None = None
-    """A start that waits for readers of the sealed copy (P34), or for admission."""
+    """The effect that will start rqlited, while the start waits for admission, or for the gateway
+    workers to stop reading the sealed file (P34). Otherwise it is None."""
     requested: bool = False
     """Whether a client has requested the start, which then has priority."""
     runs_as: int = 0
+    """The member's join stamp, which is part of its Raft node id, when rqlited was started."""
     runs_in: int = 0
-    """``runs_as`` is the join stamp under which the process was started, and ``runs_in`` the
-    generation."""
+    """The number of the generation in which rqlited was started."""
     spawned_at: int = 0
     """When rqlited was spawned."""
     progressed_at: int = 0
-    """When rqlited was spawned, or when a member last reported progress."""
+    """When rqlited was spawned, or when any member last reported that its start is making
+    progress."""
     woken_at: int = 0
-    """When the last start began."""
+    """When the replica last began to start. The start may then have waited in a queue until
+    ``spawned_at``."""
     ready_at: int = 0
     voters: tuple[str, ...] = ()
+    """The node ids of Raft's voters, as of the last probe."""
     leader: bool = False
+    """Whether this member was the Raft leader at the last probe."""
     size: int = 0
-    """The last probe reported these three fields: the node ids of Raft's voters, whether this
-    member leads, and the bytes of the database file and its WAL."""
+    """The bytes of the database file and its WAL, as of the last probe."""
     voters_current: bool = False
-    """Whether ``voters`` was reported after the last election, and after this node's last removal
-    of a voter."""
+    """Whether ``voters`` is up to date: rqlited has reported it after the last election, and after
+    this node's last removal of a voter."""
     unstarted: Unstarted | None = None
     """The member's permission to bootstrap its Raft group (P12). It is durable."""
     fetch: int = 0
-    """The number that identifies the last request to fetch the origin."""
+    """The ``request`` number of the last ``Fetch`` of the generation's origin. The outcomes of
+    earlier fetches are ignored."""
     created_at: int = 0
-    """When the database's creation reached this node. It is 0 once the replica has served."""
+    """For a new database, when this node learned of its creation. It is reset to 0 once the replica
+    has begun to serve."""
     applied: int = 0
     """The index that rqlited had applied at the last probe."""
     election: rounds.Election | None = None
     """What this member knows of Raft's elections. It is None if the member has no process, or no
     vote."""
     failures: int = 0
-    """The number of failed starts and short runs since the last good run. The backoff grows with
-    it."""
+    """How many times in a row rqlited has failed to start, or has died soon after its start. The
+    backoff before the next start grows with this number."""
     overdue: int = 0
-    """How many deadlines this start has passed."""
+    """How many times the wake deadline has expired during the current start of rqlited."""
     hung: int = 0
-    """How many starts in a row have timed out. Each one doubles the time for the next."""
+    """How many starts of rqlited in a row have timed out. Each one doubles the time that the next
+    start is allowed."""
     unused_since: int = 0
     """When the runtime has reported that nobody needs this rqlited, or 0 if it is in use."""
     paused_at: int = 0
-    """When the replica was paused, or 0. Its log cannot change while this stays the same."""
+    """When the replica was paused, or 0 if it is not paused. Its Raft log cannot change as long as
+    this value stays the same."""
     handover_ended_at: int = 0
-    """When this member's last handover ended, or 0."""
+    """When this member's last attempt to hand over its leadership ended, or 0."""
     promised_to: Peer = ""
     promised_until: int = 0
-    """Until this time, the node ``promised_to`` may serve reads because this member has vouched for
-    it (P80). The promise outlives the process."""
+    """This member has granted the leader on the node ``promised_to`` a read lease, and supports no
+    other candidate until this time (P80). The promise still holds if rqlited exits."""
     opposed_until: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each member, until when this one does not vouch for it, because it has supported another
-    candidate."""
+    """For each member, the time until which this member grants it no read lease, because it has
+    supported another candidate that may still be elected."""
 
     @property
     def ready(self) -> bool:
-        """Whether rqlited serves. A paused one does, because any request to it resumes it."""
+        """Whether rqlited can serve requests. A paused rqlited counts as ready, because any request
+        resumes it."""
         return self.state == "ready"
 
     @property
@@ -121,42 +135,51 @@ class ProcessState:
 
     @property
     def paused(self) -> bool:
-        """Whether rqlited takes no CPU time: it is a stopped leader, or an idle follower."""
+        """Whether rqlited is paused, and so takes no CPU time. A paused leader has got SIGSTOP, and
+        a paused follower is merely idle."""
         return self.paused_at != 0
 
 
 @define
 class Readers:
-    """The readers of one database's sealed copy. This state is volatile: after a restart, the node
-    takes the epoch and the index from the record at the first read."""
+    """The gateway workers that may read a hibernating replica's sealed database file (its *copy*),
+    and what that file contains. This is not stored: after a restart, the node takes ``epoch`` and
+    ``index`` from the record's seal at the first read."""
 
     epoch: int = 0
-    """The epoch of the sleep whose clean stop left the copy, or 0."""
+    """The epoch of the hibernation for which rqlited stopped cleanly and left the file, or 0 if
+    there is no such file to read."""
     index: int = -1
-    """The applied index of the copy."""
+    """The Raft index up to which the sealed file has all writes, or -1."""
     pristine: Seal | None = None
-    """The seal of the last clean stop, if no rqlited has run here since, other than one that is
-    starting now. Closing the copy for that start does not clear this field."""
+    """The seal of the last clean stop, as long as no rqlited has run on this replica since. An
+    rqlited that is only starting does not count, so unlike ``epoch`` and ``index``, this field is
+    kept when the readers are closed for that start."""
     generation: int = 1
+    """The version of the workers' permissions, by which late acknowledgements are recognized."""
     closing: bool = False
+    """Whether the workers' permissions have been revoked, and none has been granted since."""
     workers: set[int] = Factory(set[int])
     """The workers that have permission to read, and so may have a reader or start one."""
 
     def keep(self, epoch: int, index: int) -> None:
-        """Note that a clean stop has left a copy with this epoch and index."""
+        """Note that rqlited has stopped cleanly for the hibernation of ``epoch``, and has left a
+        database file with all writes up to ``index``."""
         self.epoch = epoch
         self.index = index
         self.pristine = Seal(epoch, index)
 
     def admit(self, worker: int) -> None:
-        """Permit this worker to read. Acknowledgements of an earlier closing no longer count."""
+        """Permit this worker to read the sealed file. Acknowledgements of an earlier revocation no
+        longer count."""
         if self.closing:
             self.generation += 1
             self.closing = False
         self.workers.add(worker)
 
     def close(self) -> tuple[int, ...]:
-        """End all reading of the database file. Returns the workers that must be informed."""
+        """Revoke all permissions to read the sealed file. Returns the workers that must be
+        notified. Each stays in ``workers`` until it has acknowledged."""
         self.epoch = 0
         self.index = -1
         if not self.workers:
@@ -166,8 +189,8 @@ class Readers:
         return tuple(sorted(self.workers))
 
     def acknowledge(self, worker: int, generation: int, in_flight: int) -> None:
-        """Note that a worker has closed the copy, as ``generation`` ordered, and that ``in_flight``
-        of its readers are still running."""
+        """Note that a worker has acknowledged the revocation with this ``generation``. The worker
+        no longer counts as a reader once ``in_flight``, the number of its running reads, is 0."""
         if self.closing and generation == self.generation and not in_flight:
             self.workers.discard(worker)
 
@@ -181,15 +204,18 @@ class GateState:
     handover: bool = False
     """Whether the gate is closed only until the leadership has passed to another member."""
     generation: int = 0
+    """Counts the changes of the gate, so that late acknowledgements are recognized. It has nothing
+    to do with the database's generation."""
     acks: dict[int, int] = Factory(dict[int, int])
-    """For each worker, the number of its queries in flight when it acknowledged this generation
-    (P30)."""
+    """For each worker that has acknowledged the gate's latest change, the number of its queries
+    that were then in flight (P30)."""
     in_flight: dict[int, int] = Factory(dict[int, int])
+    """For each worker, the number of its running queries as of its last report."""
     readers: Readers = Factory(Readers)
     current: rounds.CurrentRound | None = None
     bypassed_until: int = 0
-    """Until this time, clients do not wait for this member's start, since another member serves
-    them."""
+    """Until this time, this node routes its clients to another member that serves, and does not let
+    them wait for the local rqlited to start."""
 
 
 @define
@@ -200,22 +226,26 @@ class SleepState:
     stage: str = "awake"
     """A state of :mod:`protocol.charts.hibernation`."""
     epoch: int = 0
-    """The epoch of the sleep that ``stage`` is about."""
+    """The epoch of the hibernation in which this member takes part, unless ``stage`` is
+    ``awake``."""
     index: int = -1
-    """The index at which this member was asked to read its contents (P34), or -1. Each transition
-    resets the field, so that a late reading never counts for the next vote."""
+    """The Raft index at which the coordinator has requested a digest of this replica (P34), or -1.
+    Each change of ``stage`` resets the field, so that a late digest never counts for the next
+    hibernation."""
     last_used: int = 0
     requested_until: int = 0
     idle_after: int = 0
-    """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or
-    an operator has requested a sleep."""
+    """Until ``requested_until``, the database hibernates once it has been unused for this shorter
+    time (µs), because a full node or an operator has requested an early hibernation."""
     evicted_here: bool = False
-    """Whether this node has requested the eviction, so that its clients get the slot first."""
+    """Whether this node has requested the early hibernation, because it needs the database's slot.
+    If so, it retries its waiting clients as soon as the hibernation is committed."""
     compared: bool = False
-    """Whether this replica's contents equal those of the others, so that the sleep can be
-    sealed."""
+    """Whether this replica has been found equal to the others for the current hibernation. Only
+    then does it take a snapshot before it stops, as a seal requires."""
     snapshot_index: int = -1
-    """The applied index at the snapshot before the stop, or -1 if there was none (P34)."""
+    """The applied Raft index of the snapshot that rqlited took before it stopped for the
+    hibernation, or -1 if it took none (P34)."""
     wake_pending: bool = False
     """Whether a wake came after SIGTERM. If so, rqlited starts again when its exit is observed
     (P32, P41)."""
@@ -223,16 +253,18 @@ class SleepState:
     """Whether this replica has replayed its log because it differed from the others, and has not
     been found equal since (P38)."""
     diverged: bool = False
-    """Whether this replica still differs after the replay. If so, its data is set aside when the
-    process exits (P38)."""
+    """Whether this replica still differs from the others although it has replayed its log. If so,
+    its data is set aside when rqlited exits (P38)."""
     conflict: bool = False
-    """Whether the last comparison found no majority of equal replicas (P38)."""
+    """Whether the replicas differed at their last comparison, and no majority of them had the same
+    data (P38)."""
     resting: bool = False
-    """Whether the replica was awake when the node stopped. It then starts only for a client or for
-    another member."""
+    """Whether the replica was awake when the node's previous process ended, and has not been
+    started since. It starts only when a client or another member needs it."""
     doubt: Literal["", "queried", "shared"] = ""
-    """This field is set while no record confirms the member's sleep (P33). ``queried`` means that
-    it has queried the other members, and ``shared`` that they have no such record either."""
+    """How far this member has got in checking a hibernation for which it has stopped, but which the
+    database's record does not show (P33). ``queried`` means that it has queried the other members,
+    and ``shared`` that another member has no such record either."""
     round: rounds.SleepRound | None = None
     idle: set[Peer] = Factory(set[Peer])
     """The members that have reported to this node, as their coordinator, that they are idle."""
@@ -249,17 +281,22 @@ class MembershipState:
     ``damaged``: rqlited crashes on the data (P54). ``foreign``: the data is from another major
     version. ``unhealthy``: the data is intact, but the node cannot run it (P78)."""
     joining: int = 0
-    """The join stamp of an incomplete copy, or 0. It is durable."""
+    """While this member's copy of the data is incomplete, the join stamp in the Raft node id under
+    which it copies. Otherwise it is 0. It is durable."""
     copied: bool = False
-    """Whether the copy is complete, so that the member only waits for its vote."""
+    """Whether this member has completed its copy as a non-voter, and now only waits to become a
+    voter."""
     awaited: int = -1
-    """The index that the copy must reach: what the leader had applied at the join (P54)."""
+    """The Raft index that this member must apply before its copy is complete. It is the leader's
+    applied index at the time of the join (P54)."""
     requests: int = 0
-    """The number of join requests sent so far. The backoff grows with it."""
+    """How many join requests this member has sent so far. The pause before the next one grows with
+    this number."""
     copies_set_aside: int = 0
+    """How many times in a row this member has discarded its replica because it differed from the
+    others."""
     set_aside_at: int = 0
-    """``copies_set_aside`` is how many diverged copies this member has discarded in a row, and
-    ``set_aside_at`` is when it discarded the last one."""
+    """When this member last discarded its replica because it differed from the others."""
     copy_size: int = 0
     """The bytes of disk that a new copy needs, according to the last probe or join order."""
 
@@ -268,28 +305,34 @@ class MembershipState:
     stage: str = "stable"
     """A state of :mod:`protocol.charts.membership`."""
     change: rounds.Change | None = None
-    """The change that this node is running. It is None exactly while ``stage`` is ``stable``."""
+    """The change of members that this node is running. It is None exactly while ``stage`` is
+    ``stable``."""
     move: rounds.RequestedMove | None = None
-    """The last request to move a replica. :func:`protocol.planner.observe.move` says whether it
-    still applies."""
+    """The last request of a follower to have its replica moved to another node.
+    :func:`protocol.planner.observe.move` says whether it still applies."""
     absent: set[Peer] = Factory(set[Peer])
     """Members that have reported that they have no usable data."""
     requested_at: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each candidate, when it last sent a join request, or else when it was noticed."""
+    """For each node that is about to join, when it last sent a join request, or else when this node
+    first saw it as a candidate. A candidate that is silent for too long is replaced."""
     progressed_at: int = 0
     """When a member last reported that its start or its copy advances, or 0."""
     partial_since: int = 0
-    """Since when a member has had no vote in Raft, or 0."""
+    """Since when some member in the record has been missing from Raft's voters, or 0 if all are
+    voters."""
     offers: rounds.Backoff = Factory(rounds.Backoff)
     """The backoff after a search in which no node had room for another replica."""
     returned: tuple[Peer, ...] = ()
-    """The members that had returned without a vote at the time of that search."""
+    """The members that were back, but had lost their Raft vote, when the last search for room
+    failed. Any other member that returns does not wait for the backoff in ``offers``."""
     repair: rounds.Backoff = Factory(rounds.Backoff)
     """The backoff after a failed repair of the hibernating database."""
     refused: set[Peer] = Factory(set[Peer])
-    """The nodes that could not take a copy, since the last backoff."""
+    """The nodes that have refused to take a replica in the current attempts to repair the
+    hibernating database. The set is cleared when a backoff begins."""
     handover: rounds.Backoff = Factory(rounds.Backoff)
-    """The backoff after this leader has tried to hand over, because it has to leave (R68)."""
+    """The backoff between this member's attempts to hand over its leadership, which it must do
+    before it can be removed from the database (R68)."""
 
 
 @define
@@ -301,9 +344,10 @@ class DropState:
     exited."""
     round: rounds.DropRound | None = None
     timeouts: int = 0
-    """How often the outcome of that drop was overdue."""
+    """How many times this member's wait for the outcome of the prepared drop has timed out."""
     unresolved: int = 0
-    """The last epoch that this member may have promised to another member for a drop."""
+    """The last epoch that this member may have promised to the coordinator of a drop, or 0. Until a
+    record of this or a later epoch is written, that drop could still take effect."""
 
 
 @define
@@ -313,15 +357,19 @@ class FenceState:
     accepted: Accepted | None = None
     """The successor generation that this member has accepted. It is durable."""
     superseded: bool = False
-    """Whether the record has a new generation, while the process of the old one may still run."""
+    """Whether the record already has a new generation, while the replica has not switched to it
+    yet, because the old generation's rqlited may still be running."""
     holds: bool = False
-    """Whether this member has fetched the origin of the new generation."""
+    """Whether this member already has the initial data of the new generation, because it fetched
+    that when it accepted the generation."""
     unreadable: bool = False
-    """Whether this member's log could not be read for the last fence."""
+    """Whether this member could not read its Raft log when a coordinator last requested the end of
+    it. If so, the member does not count for the reconfiguration's majority."""
     waits_since: int = 0
+    """When this member learned that its generation had ended, and began to wait for the next
+    one."""
     failure: str = ""
-    """``waits_since`` is when this member was fenced, and ``failure`` is why its last attempt to
-    finish the reconfiguration has failed."""
+    """Why this member's last attempt to coordinate the reconfiguration has failed, or empty."""
 
 
 @frozen
@@ -354,11 +402,14 @@ class Replica:
     """``problem`` and ``error`` describe the replica's last failure, for the waiting requests and
     for the status."""
     error_cause: Cause | None = None
-    """If that failure was the exit of a starting rqlited, its cause."""
+    """If the replica's last failure was that its rqlited exited during the start, the cause of that
+    exit."""
     error_is_late: bool = False
-    """``error`` already says that the wake has missed its deadline."""
+    """Whether the text in ``error`` already says that the wake has missed its deadline, so that
+    this is not added a second time."""
     decisions: tuple[Decided, ...] = ()
-    """The last few, for operators. An empty deque would take 760 bytes for each database."""
+    """The engine's last few decisions about this database, which operators can inspect. This is a
+    tuple because even an empty deque would take 760 bytes for each database."""
 
     @property
     def incarnation(self) -> str:
@@ -394,36 +445,39 @@ class Replica:
 
     @property
     def leads(self) -> bool:
-        """Whether the local rqlited leads, according to its last log line. ``process.leader`` may
-        be many seconds older."""
+        """Whether the local rqlited is ready and is the Raft leader, according to its latest report
+        of a leader. ``process.leader`` comes from the last probe, and may be many seconds older."""
         election = self.process.election
         return self.process.ready and election is not None and election.state == "leading"
 
     @property
     def ended(self) -> bool:
-        """Whether the replica's generation must not run any more (H5). This is false in a
-        quarantine, which stops the replica anyway and must not keep the database from being
-        dropped."""
+        """Whether a reconfiguration has ended the replica's generation, so that its rqlited must
+        not run any more (H5). This is false for a quarantined database, which is stopped anyway,
+        and whose drop would otherwise be blocked."""
         return (self.record.fenced or self.fence.superseded) and self.record.phase != "quarantined"
 
     @property
     def discard(self) -> bool:
-        """Whether the replica's data is given up as soon as its process has exited."""
+        """Whether the replica is removed as soon as its rqlited has exited, because the database
+        was dropped or this node is no longer a member."""
         return self.state == "dropped"
 
     @property
     def closing(self) -> int:
-        """The epoch of the proposal that has closed the gate, or 0."""
+        """The epoch of the proposed hibernation for which this member has closed its gate, or 0."""
         return self.sleep.epoch if self.sleep.stage in ("closing", "voted") else 0
 
     @property
     def vote(self) -> int:
-        """The epoch for which this very process has voted, while that vote counts; otherwise 0."""
+        """The epoch of the hibernation for which this member has voted, or 0 if it has no valid
+        vote. A vote is void after a restart, or after the promise of a higher epoch."""
         return self.sleep.epoch if self.sleep.stage == "voted" else 0
 
     @property
     def following(self) -> int:
-        """The epoch of the recorded sleep for which the gate is closing, or 0 (P33)."""
+        """The epoch of a hibernation that was decided without this member's vote, and for which it
+        has closed its gate in order to stop too (P33). Otherwise it is 0."""
         return self.sleep.epoch if self.sleep.stage == "following" else 0
 
     @property
@@ -433,22 +487,26 @@ class Replica:
 
     @property
     def sleep_epoch(self) -> int:
-        """The epoch that a wake must name: that of its stop, or else that of the record (P40)."""
+        """The epoch that a wake intent must name to wake this replica (P40). It is that of the
+        hibernation for which the replica has stopped, or else that of the database's record."""
         return self.stopping or self.record.version.epoch
 
     @property
     def drop_stored(self) -> bool:
-        """Whether the prepared drop is durable. It is stored only after rqlited has exited, because
-        if the node died before that, its rqlited would go on serving."""
+        """Whether this member has prepared a drop, and must have that in its store. The row is
+        written only after rqlited has exited, because if the node died before that, its rqlited
+        would go on serving."""
         return self.drop.epoch > 0 and self.process.state == "none"
 
     @property
     def needs_copy(self) -> bool:
-        """Whether this member has no usable data, while others may have. Such a member starts only
-        when the leader admits it (P54). There is one exception: if the database has only one other
-        member, that member cannot lead alone once this one has a vote, so this one continues the
-        copy that it has begun. A candidate beside two members has no vote, and cannot start without
-        them."""
+        """Whether this member has no usable data, and so must wait until the leader admits it and
+        sends it a copy (P54).
+
+        That is false if it is the only member. It is also false if the database has just one other
+        member, and this one is already a voter with an incomplete copy. The other member cannot
+        lead alone then, so this one starts, and continues its copy. A candidate beside two members
+        has no vote, and cannot start without them."""
         stamps = [member.join for member in self.record.joined]
         joining = self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
@@ -462,11 +520,12 @@ class Replica:
 
     @property
     def troubled(self) -> bool:
-        """Whether the status may have to report this replica, or it differs from other replicas
-        with the same members."""
-        own = self.membership
-        repaired = own.absent or own.requested_at or own.offers.live
-        return bool(self.error or self.sleep.conflict or own.lost or repaired)
+        """Whether this replica has a problem of its own, which its list of members does not show:
+        an error, differing or lost data, or a repair that is pending. The status and the repairs
+        have to examine such a replica individually."""
+        membership = self.membership
+        in_repair = membership.absent or membership.requested_at or membership.offers.live
+        return bool(self.error or self.sleep.conflict or membership.lost or in_repair)
 
     def sleeps_after(self, config: Config) -> int:
         """Return the database's idle time before hibernation (µs). 0 means that it never
@@ -474,8 +533,8 @@ class Replica:
         return config.sleeps_after(self.record)
 
     def is_wanted(self, config: Config, now: int) -> bool:
-        """Return whether clients or its settings keep this replica awake. An unused one may stay
-        awake too, because its node lags or its wake would be slow."""
+        """Return whether the database has been used within its hibernation timeout, or never
+        hibernates. If not, it may still be awake, because its node lags or because it is large."""
         timeout = self.sleeps_after(config)
         return not timeout or now < self.sleep.last_used + timeout
 

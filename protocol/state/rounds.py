@@ -1,8 +1,10 @@
-"""A coordinator's requests in flight, and the responses so far.
+"""The state of the operations that are under way on a node: the requests that each has sent, and
+the responses so far.
 
-A decision takes effect, and is announced, only after a majority has stored it durably: of the
-members under a promised epoch (P6), or of the known nodes under an attempt (P11). So all
-rounds can be volatile: a successor takes a higher epoch or attempt.
+None of this is stored. A decision takes effect, and is announced, only after a majority has stored
+it durably: a majority of the members under a promised epoch (P6), or of the known nodes under an
+attempt at a creation (P11). So if a coordinator crashes, the next one simply takes a higher epoch
+or attempt.
 """
 
 from __future__ import annotations
@@ -21,7 +23,9 @@ from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 @define
 class Lease:
-    """A slot that is reserved for an offer, until the record, a failure, or a timeout."""
+    """A slot of ``max_databases`` that this node has reserved for a new database, which it has
+    offered to host in ``answer``. The slot is released when the database's record arrives, the
+    creation fails, or the reservation times out."""
 
     attempt: Attempt
     internal: str
@@ -35,7 +39,8 @@ class ElectionRound:
 
     candidate: Peer
     token: int
-    """The candidate's number for the round. A supporter has 0 once the campaign has begun."""
+    """The number by which the candidate identifies this pre-vote. On a member that supports it,
+    this is 0 once the candidate has begun its Raft election."""
     began: int
     until: int
     check: int = 0
@@ -43,22 +48,25 @@ class ElectionRound:
     responses: Mapping[Peer, messages.PreVoteResponse] = Factory(
         dict[Peer, messages.PreVoteResponse]
     )
-    """The last response of each member. Only the candidate has them."""
+    """The last response of each member to the pre-vote. This is empty unless this member is the
+    candidate."""
 
 
 @define
 class ElectionBackoff:
-    """What a member has tried since it was last sure of its leader."""
+    """A member's failed attempts at an election since it last had a leader that it trusted. They
+    decide when its next pre-vote begins, and how long its timeouts are."""
 
     rounds: int = 0
     unanswered_rounds: int = 0
-    """How many rounds in a row no majority has responded to."""
+    """How many of this member's pre-votes in a row have got no responses from a majority."""
     next_round_at: int = 0
     doublings: int = 0
-    """How often the timeouts have doubled."""
+    """How many times the timeouts of this member's pre-votes and campaigns have doubled."""
     needs_longer: bool = False
-    """Whether they double if the present round fails. That is so after a campaign or a late
-    response. Mere silence doubles nothing, or a group would recover slowly from a partition."""
+    """Whether the timeouts double if the present round fails. They do after a campaign, or after a
+    response that came too late. They do not if responses are merely missing, because the group
+    would then be slow to recover from a partition."""
 
 
 @define
@@ -66,10 +74,11 @@ class Leadership:
     """What a leader knows of its followers, for one term."""
 
     vouched: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each follower, the time of the last request for a lease that it has granted."""
+    """For each follower, when this leader sent the latest request for a read lease that the
+    follower has granted."""
     follower_check: FollowerCheck | None = None
     followers: dict[Peer, FollowerState] = Factory(dict[Peer, FollowerState])
-    """The result of the last check."""
+    """The state of each follower at the last check of their logs and terms."""
 
 
 @define
@@ -79,39 +88,48 @@ class Handover:
     peers: tuple[Peer, ...]
     """The members that may take over, the best first."""
     forced: bool
+    """Whether the handover goes on even if a transaction does not end in time, which rolls it
+    back."""
     began: int
     until: int
     """When the gate opens again, if no leader has been elected by then."""
     drained_at: int = 0
-    """When the last query has ended, or was no longer waited for. It is 0 until then."""
+    """When the last query behind the closed gate ended, or a forced handover stopped waiting for
+    it. It is 0 until then."""
     invited: set[Peer] = Factory(set[Peer])
-    """The members whose pre-vote has been requested."""
+    """The members that this leader has requested to hold a pre-vote, in order to take over."""
     successor: Peer = ""
     """The member whose pre-vote the leader has supported, or empty."""
 
 
 @define
 class Election:
-    """One run's part in Raft's elections (:mod:`protocol.replica.election`)."""
+    """What a member knows about Raft's elections during one run of its rqlited
+    (:mod:`protocol.replica.election`)."""
 
     joins: bool = False
-    """Whether this run has started by joining."""
+    """Whether this rqlited was started to join the Raft group, or to continue an incomplete
+    copy."""
     state: str = "starting"
     """A state of :mod:`protocol.charts.election`."""
     leader: Peer = ""
-    """The member that rqlited follows, or its own node if it leads. It is empty if rqlited knows
-    no leader."""
+    """The peer id of the leader that the local rqlited has reported, which may be this node. It is
+    empty if rqlited knows no leader."""
     since: int = 0
+    """When the local rqlited last reported a leader."""
     leaders_seen: int = 0
-    """When rqlited has last reported a leader, and how often it has done so."""
+    """How many times the local rqlited has reported a leader since its start."""
     suspects: bool = False
-    """Whether this member believes that ``leader`` has gone, and so repeats its pre-votes."""
+    """Whether this member believes that ``leader`` has failed or stepped down, and so keeps holding
+    pre-votes."""
     invited_until: int = 0
-    """Until this time, ``leader`` wants this member to succeed it. It is 0 if it never has."""
+    """If the leader has requested this member to take over, the time until which that request is
+    valid. Otherwise it is 0."""
     backoff: ElectionBackoff = Factory(ElectionBackoff)
     round: ElectionRound | None = None
     leadership: Leadership | None = None
-    """Each transition replaces ``round`` and ``leadership``. Only a leader has the latter."""
+    """What this member knows of its followers, or None unless it leads. This field and ``round``
+    are replaced at each change of ``state``."""
 
 
 @frozen
@@ -131,21 +149,23 @@ class PromiseRound:
     epoch: int
     purpose: messages.Purpose
     left: Record | None = None
-    """If a member has to leave in this epoch, this is the record with only the remaining
-    members."""
+    """If the epoch is for a change of members, a record with the members that must have a running
+    quorum during that change, such as those that remain after a removal. None stands for the
+    current members."""
     again: bool = False
-    """Whether the previous epoch was requested for the same purpose, and lost."""
+    """Whether this is the second request for the same operation, because the members have rejected
+    the previous epoch."""
     granted: set[Peer] = Factory(set[Peer])
     rejected: set[Peer] = Factory(set[Peer])
     statuses: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
     abstaining: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
-    """Members that responded in this round that their store is lost. They are not in
-    ``statuses``."""
+    """The members that have neither granted nor rejected the epoch, because they have lost their
+    stores. Their statuses are here, and not in ``statuses``."""
 
 
 @define
 class SleepRound:
-    """One hibernation, under one promised epoch (P30–P34)."""
+    """A coordinator's attempt to hibernate a database, under one promised epoch (P30–P34)."""
 
     epoch: int
     votes: dict[Peer, bool] = Factory(dict[Peer, bool])
@@ -153,7 +173,8 @@ class SleepRound:
     absent: set[Peer] = Factory(set[Peer])
     """Members that responded in this round that they have no replica, and can have none."""
     sealing: bool = False
-    """Whether the seal's index has been requested from the leader."""
+    """Whether the votes suffice, and the leader has been requested to make the strong read that
+    gives the Raft index of the seal."""
     committed: bool = False
     index: int = -1
     contents: dict[Peer, bytes] = Factory(dict[Peer, bytes])
@@ -167,35 +188,40 @@ class Step:
 
     ``kind`` is one of:
 
-    - ``admit``: ``joiner`` gets a slot, perhaps that of ``leaver``, and joins the Raft group.
-    - ``purge``: Raft has voters that the record does not list (P52).
-    - ``remove``: ``leaver`` is one member too many.
-    - ``hand over``: this leader has to leave, and cannot remove its own vote.
-    - ``recruit``: a slot is free; request offers from the other nodes.
+    - ``admit``: ``joiner`` gets a place in the list of members, perhaps that of ``leaver``, and
+      joins the Raft group.
+    - ``purge``: remove the voters from Raft that the record does not list (P52).
+    - ``remove``: remove ``leaver``, because the database has too many members.
+    - ``hand over``: pass the leadership on, because the leader has to leave, and cannot remove
+      itself.
+    - ``recruit``: request offers from the other nodes, because the database needs another member.
     - ``nominate``: write the candidates into the record, without ``leaver``."""
 
     kind: Literal["admit", "purge", "remove", "hand over", "recruit", "nominate"]
     members: tuple[Member, ...]
     """The members after the step."""
     remove_voters: tuple[str, ...] = ()
-    """The node ids that leave Raft's configuration. They do so before any record omits them (P51,
-    P53)."""
+    """The node ids that the step removes from Raft's configuration. That happens before any record
+    omits their members (P51, P53)."""
     quorum_of: Record | None = None
-    """Most members of this record must be ready, or clients would wait. None stands for the current
-    members."""
+    """A record of whose members a majority must be ready before the step begins, because clients
+    would otherwise have to wait. None stands for the current members."""
     joiner: Member | None = None
     leaver: Peer = ""
 
 
 @define
 class Change:
-    """One step of the planner, while the Raft leader's node runs it."""
+    """The progress of one :class:`Step` that changes an awake database's members, on the node of
+    its Raft leader."""
 
     request: Member | None = None
     token: str = ""
-    """The replica that has sent a join request, if any, and the token of that request."""
+    """If a join request has caused this change, ``request`` is the member that sent it, and this is
+    the request's token."""
     offers: dict[Peer, messages.ReplacementOffer] | None = None
-    """The offers received so far, or None if no offers were requested."""
+    """The other nodes' offers to take a new replica, as far as they have arrived, or None if no
+    offers were requested."""
     step: Step | None = None
     epoch: int = 0
     applied: int = 0
@@ -209,23 +235,28 @@ class Change:
 
 @define
 class CurrentRound:
-    """Confirms with the members that the database is still asleep, for current reads (P35)."""
+    """One round of requests, in which a member confirms with a majority that the database still
+    hibernates, so that its sealed file may be read (P35)."""
 
     number: int
     begun: int
-    """If a quorum confirms, the sealed copy is current as of this time."""
+    """When the round began. If a majority confirms, the sealed file had every write at this
+    time."""
     workers: set[int]
-    """The workers whose request came before ``begun``."""
+    """The gateway workers that requested to read before the round began. They may read if it
+    succeeds."""
     later: set[int] = Factory(set[int])
-    """The workers whose request came after ``begun``. They need another round."""
+    """The gateway workers that requested to read after the round began. They need another round,
+    because the responses to this one may be older than their requests."""
     asleep: set[Peer] = Factory(set[Peer])
     awake: set[Peer] = Factory(set[Peer])
 
 
 @define
 class Backoff:
-    """The pause after a failed repair. There is no retry before ``until``, unless the ``live``
-    nodes change."""
+    """The wait after a failed attempt, such as a repair. The next attempt is not made before
+    ``until``, unless the available nodes no longer are those in ``live``. ``pause`` is the length
+    of this wait (µs)."""
 
     until: int = 0
     live: tuple[Peer, ...] = ()
@@ -234,7 +265,8 @@ class Backoff:
 
 @frozen
 class RequestedMove:
-    """A follower's request that a new replica on ``target`` replaces it."""
+    """The request of the follower ``source`` to be replaced by a new replica on the node
+    ``target``, and when that request arrived."""
 
     source: Member
     target: Peer
@@ -243,7 +275,8 @@ class RequestedMove:
 
 @define
 class AwakePeriod:
-    """Since when this node has seen a database awake, and the backoffs of its balancing."""
+    """Since when this node has seen a database awake. The backoffs delay the next attempt to
+    balance the load by moving the database's replica, or by handing over its leadership."""
 
     since: int
     move: Backoff = Factory(Backoff)
@@ -252,38 +285,45 @@ class AwakePeriod:
 
 @define
 class Balance:
-    """The state of :mod:`protocol.balance.rebalance_awake`."""
+    """What a node needs to balance awake replicas and leaders across the cluster
+    (:mod:`protocol.balance.rebalance_awake`)."""
 
     periods: dict[str, AwakePeriod] = Factory(dict[str, AwakePeriod])
     """All awake databases of the cluster, by incarnation."""
     long_running: list[str] | None = None
-    """Those that have been awake for ``rebalance_after``, or None while nothing may move."""
+    """The incarnations of the databases that have been awake for ``rebalance_after``. It is None
+    until the cluster has been healthy for that long too, and nothing is moved meanwhile."""
     paused_until: int = 0
     requested: str = ""
     requested_until: int = 0
-    """The database whose move this node has last requested, and when that request expires."""
+    """``requested`` is the last database whose replica this node has requested to give away, and
+    this is when that request expires."""
 
 
 @define
 class UploadRound:
-    """The comparison of one replica's log with the bucket."""
+    """The progress in checking that the bucket has all writes of one replica's log, and in
+    uploading those that it lacks."""
 
     through: Position
-    """A position that this node's history reaches, and that is therefore committed."""
+    """The position up to which this node has archived the log in its history. All writes up to it
+    are therefore committed."""
     end: Position | None = None
     """The position after which the log has no write. It is None if the log has not been read since
     rqlited started or stopped."""
     request: int = 0
-    """The number that identifies the reading of the log that is under way, or 0."""
+    """The ``request`` number of the ``Archive`` effect that is reading the log, or 0 if none is
+    under way."""
     due: bool = False
-    """Whether this member has already waited for the members before it, so that the upload follows
-    the reading at once."""
+    """Whether this member has already waited its turn among the members, so that it uploads as soon
+    as the log has been read."""
     running: bool = False
     """Whether an upload is under way."""
     unsettled: bool = False
-    """Whether the bucket has ``through``, but does not reach ``end``."""
+    """Whether the bucket has all writes up to ``through``, but lacks later ones up to ``end``.
+    Those are not known to be committed, so the database has to be woken to find out."""
     backoff: int = 0
-    """The pause after the last failure (µs), or 0."""
+    """The pause before the next attempt (µs), or 0 if no attempt has failed."""
 
 
 @define
@@ -305,9 +345,11 @@ class Restoring:
     attempts: int = 0
     waiters: list[int] = Factory(list[int])
     coordinators: set[Peer] = Factory(set[Peer])
-    """The nodes that were given a lease to begin the reconfiguration."""
+    """The nodes to which this node has confirmed that the operator still waits. Each may begin the
+    reconfiguration until that confirmation expires."""
     failure: messages.RestoreFailed | None = None
-    """A failure that becomes the operator's answer once those leases have expired."""
+    """The failure that a coordinator has reported. The operator is answered only once all
+    confirmations to ``coordinators`` have expired, because one of them could still begin."""
 
 
 @define
@@ -317,11 +359,13 @@ class ReconfigurationRound:
     record: Record
     goal: messages.Goal
     requester: Peer
-    """The node at which an operator waits, or empty."""
+    """The node at which an operator waits for this restore or recovery. It is empty if the cluster
+    has begun the reconfiguration by itself."""
     until: int
     """The time until which the operator is known to wait."""
     interrupts: bool = False
-    """Whether the reconfiguration stops the database if it is awake."""
+    """Whether the reconfiguration stops the database if it is awake. If not, it is given up in that
+    case."""
     stage: str = "preparing"
     """A state of :mod:`protocol.charts.reconfiguration`."""
     token: str = ""
@@ -336,21 +380,27 @@ class ReconfigurationRound:
     epoch: int = 0
     successor: Record | None = None
     not_before: int = 0
-    """When the lease of a leader that is not fenced has expired, or 0."""
+    """The next generation is not published before this time, because a member that has not
+    confirmed its stop may still serve reads under a lease. It is 0 if there is no need to wait."""
     unfenced: dict[Peer, str] = Factory(dict[Peer, str])
-    """The members that are the cause of that wait, each with the token of its request to stop."""
+    """The members that have not confirmed their stop, each with the token of the ``FenceRequest``
+    that it was sent. Once all have confirmed, ``not_before`` no longer applies."""
 
 
 @define
 class Task:
-    """A node's work on one request of a reconfiguration."""
+    """This node's work on one request from the coordinator of a reconfiguration, until it has
+    responded."""
 
     incarnation: str
     coordinator: Peer
     message: messages.PrefetchRequest | messages.FenceRequest | messages.AcceptRequest
     waits: Literal["fetch", "generation", "exit", "log"] = "fetch"
+    """What the task waits for: the fetch of the next generation's data (``fetch``) or of the
+    current generation's origin (``generation``), the exit of rqlited, or the reading of its log."""
     number: int = 0
-    """The generation whose origin it fetches."""
+    """If ``waits`` is ``generation``, the number of the generation whose origin the task
+    fetches."""
 
 
 @define
@@ -367,7 +417,7 @@ class DropRound:
 
 @define
 class CreationRound:
-    """A coordinator's attempt to create a name (P10)."""
+    """A coordinator's attempt to create a database of this name (P10)."""
 
     app: str
     name: str
@@ -381,16 +431,24 @@ class CreationRound:
     answers: dict[Peer, messages.CreateResponse] = Factory(dict[Peer, messages.CreateResponse])
     creation: Creation | None = None
     named: set[Peer] = Factory(set[Peer])
-    """Nodes that the responses have made known, and that got the request too (P11)."""
+    """The nodes that the coordinator did not know until a response listed them, and to which it has
+    then sent its request too (P11)."""
     stored: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each node that has stored the creation, the life of that node's store."""
+    """The nodes that have stored the creation, each with the ``life`` number of its store. A node's
+    confirmation no longer counts if it has lost that store since."""
     order: CreateFrom | None = None
-    """The operator's command, until it is answered."""
+    """The operator's command for which the database is created, or None if no operator waits for
+    this attempt."""
     minted: set[str] = Factory(set[str])
-    """The incarnations that this round's attempts have proposed for the operator's command."""
+    """The ids of the incarnations that this and the earlier attempts have proposed for the
+    operator's command. The command has succeeded if any of them is created, even by another
+    coordinator."""
     fetched: dict[Peer, str] = Factory(dict[Peer, str])
-    """For each member that has tried to fetch the origin, its error, or an empty string."""
+    """For each member that has tried to fetch the database's initial contents, its error, or an
+    empty string if it has succeeded."""
     short: tuple[Problem, str] | None = None
-    """The shortage of the last try, which is repeated because some nodes were still syncing."""
+    """The error of an attempt that had too few responses or offers, and is retried because some
+    nodes were still syncing. It is reported if the deadline passes."""
     may_mint: bool = True
-    """Whether the round may propose a new creation. That of a lookup only finishes a stored one."""
+    """Whether this attempt may propose a new incarnation. If the lookup of a name has begun the
+    attempt, it may only complete a creation that some nodes have already stored."""

@@ -2,8 +2,9 @@
 
 Positional arrays take two thirds of the bytes and time of maps
 (``specs/design/architecture.md#messages``). Decoding validates every length, type and literal, and
-raises only :class:`CodecError`, whatever the bytes. ``specs/reference/messages.cddl`` is generated
-from the same classes, and a test validates one against the other.
+raises only :class:`CodecError`, whatever the bytes. The grammar in
+``specs/reference/messages.cddl`` is generated from the same classes, and a test validates encoded
+messages against it.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ __all__ = [
 ]
 
 VERSION: Final = 1
-"""The version of this envelope, which never changes. It is not the protocol version
-(:mod:`protocol.wire.versions`)."""
+"""The first element of every encoded message and row, which never changes. It is not the protocol
+version (:mod:`protocol.wire.versions`)."""
 
 TAGS: Final[dict[int, type]] = {
     1: messages.CreateRequest,
@@ -140,16 +141,18 @@ TAGS: Final[dict[int, type]] = {
     100: rows.Unstarted,
     121: versions.ClusterVersion,
 }
-"""The class of each wire tag. A tag never gets another meaning, and a class may only gain fields
-that are marked with ``Since``."""
+"""The class of message or row that each tag stands for. A tag is never reused for another class,
+and a class may only gain fields that are marked with ``Since``."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
+"""The tags of messages between nodes. All other tags are those of stored rows."""
 ROWS: Final = TAGS.keys() - WIRE
 
 
 def as_of(value: Any, version: int) -> Any:
-    """Return a message or row as this protocol version has it, so that newer fields have their
-    defaults. Returns None if the whole class is newer, which its attribute ``SINCE`` declares."""
+    """Return a message or row as it would be in the given protocol version: the fields that were
+    added later are reset to their defaults. Returns None if the whole class was added later, as its
+    attribute ``SINCE`` declares."""
     return None if getattr(value, "SINCE", 0) > version else without_newer(value, version)
 
 

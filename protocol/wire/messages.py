@@ -1,9 +1,9 @@
 """All messages between nodes, one frozen class for each. Fields are positional on the wire.
 
 A message that can decide something names its attempt, incarnation or epoch, so a late, repeated or
-reordered one has no effect. The sender is never a field: it is the peer that signed. A *broadcast*
-goes to every node, and any other message to one. A node handles its messages to itself within the
-same step.
+reordered one has no effect. No field names the sender, which is the peer that has signed the
+message. A *broadcast* goes to every node, and any other message goes to one node. A node handles
+its messages to itself within the same step.
 """
 
 from __future__ import annotations
@@ -29,16 +29,21 @@ from protocol.wire.rows import Accepted, NamePromise, ProcessMark
 from protocol.wire.versions import UNKNOWN, Since, Versions
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
+"""A node's response to a proposed database name. `CreateResponse` explains the values."""
 Shortage = Literal["busy", "max-databases"]
+"""What a node lacks for a wake or a creation: CPU time, or a slot of ``max_databases``."""
 Purpose = Literal["sleep", "wake", "rebuild", "replace", "rest", "drop", "reconfigure"]
+"""The operation for which a coordinator requests an epoch. ``rest`` records that a database
+hibernates after all its nodes were restarted."""
 
 # --- nodes and their directories ------------------------------------------------------------------
 
 
 class KnownNode(NamedTuple):
-    """A node that the sender counts as part of the cluster. ``store`` and ``life`` describe its
-    newest known store, if there is one (P62). ``joined`` means that its store may be whole, so that
-    it may take part in decisions (P61)."""
+    """A node that the sender counts as part of the cluster. ``store`` is the id of its newest known
+    store, if there is one, and ``life`` says that this is the node's n-th store (P62). ``joined``
+    means that the node may have finished its first sync, and so may have taken part in decisions
+    (P61)."""
 
     peer: str
     store: str
@@ -56,7 +61,7 @@ class AwayNode(NamedTuple):
 class Load(NamedTuple):
     """How many replicas are ``awake`` on a node, and how many of those are ``leaders``.
     ``long_running`` counts the leaders whose databases are in use, and have been awake for
-    ``rebalance_after``. It is None until the node has seen all nodes healthy for as long."""
+    ``rebalance_after``. It is None until the node has seen all nodes healthy for that long too."""
 
     awake: int
     leaders: int
@@ -71,8 +76,9 @@ port for messages needs no check, because a node that no message reaches is down
 
 @frozen
 class Condition:
-    """The reason why a live node cannot host replicas (P78). ``reason`` says it in words. The kind
-    ``raft-ports`` stands for any closed port, because older releases can read no further kind."""
+    """Why a live node is unhealthy, and so cannot host replicas (P78). ``reason`` is a text for
+    people. The kind ``raft-ports`` is used for any closed port, even the gateway's, because older
+    releases could not decode a new kind."""
 
     kind: ConditionKind
     reason: str
@@ -84,10 +90,11 @@ class Heartbeat:
     connected. Its size depends on the number of nodes, never on the number of databases.
 
     - ``store``, ``created``, ``life``, ``promised``, ``trail`` and ``whole`` identify the sender's
-      store (P62).
+      store and say how far it has advanced, so that peers notice if it is lost or rolled back
+      (P62). A store is ``whole`` if it has all promises that its node has ever made.
     - ``known`` lists the nodes that the sender counts, and ``reachable`` those that are live for
-      it. ``joining`` lists those whose store was never whole, and ``retired`` those that operators
-      have retired (P64).
+      it. ``joining`` lists those that have not finished their first sync, and ``retired`` those
+      that operators have retired (P64).
     - ``root`` is the digest of the sender's directory. While it is ``syncing``, the sender promises
       nothing (P61).
     - ``process`` is a random id of the sender's process, and ``twin`` is the id of another process
@@ -101,9 +108,9 @@ class Heartbeat:
     - ``versions`` has the sender's release and protocol versions (P75). So that every release can
       read them, a heartbeat only grows at its end, and the codec ignores further fields. So a new
       field is sent even before an upgrade is finalized.
-    - ``room`` is the number of free slots for databases, and ``zone`` is the setting ``node.zone``.
-      The sender's replicas take ``stored`` bytes, and it has ``spare`` bytes for further replicas,
-      after those that it has promised.
+    - ``room`` is the number of the sender's free slots of ``max_databases``, and ``zone`` is the
+      setting ``node.zone``. The sender's replicas take ``stored`` bytes, and it has ``spare`` bytes
+      for further replicas, apart from the space that it has already offered.
     - ``host`` and ``raft`` are the sender's Raft address (P79). ``unhealthy`` is its own verdict on
       its health (P78). ``blocked`` lists the nodes to whose Raft port it cannot connect, as indexes
       into ``known``.
@@ -112,8 +119,8 @@ class Heartbeat:
       times as long (R45). ``leader_timeout`` is the sender's setting of that name. Both are in µs,
       and 0 if its release does not announce them.
     - ``blocked_gateways`` is like ``blocked``, for the ports of forwarded queries. If the sender is
-      unhealthy because of closed ports, ``closed_ports`` names them. If its release does not
-      announce that, it is the Raft port.
+      unhealthy because of closed ports, ``closed_ports`` names them. An older release sends no
+      ``closed_ports``, and always means its Raft port.
     """
 
     cluster: str
@@ -160,10 +167,11 @@ Degradation = Literal["hung-disk", "slow-disk", "cut-off", "broken-link", "unres
 class HealthReport:
     """A node sends this to each peer about once a second, without waiting for its disk (P82).
 
-    A sync of the sender's disk takes ``sync_time`` µs, and ``degraded`` is its verdict on itself.
-    The reports of the ``unreachable`` nodes no longer arrive there. The ``blamed`` nodes should
-    step back, because each has a broken link to another node that the sender reaches. The sender
-    counts as degraded if its next report takes longer than ``valid_for`` µs."""
+    A sync of the sender's disk takes ``sync_time`` µs, and ``degraded`` names the gray failure that
+    the sender has found in itself. ``unreachable`` lists the nodes whose reports no longer reach
+    the sender. The ``blamed`` nodes should declare themselves degraded, because each has a broken
+    link to another node, while the sender reaches both. The sender counts as degraded if its next
+    report takes longer than ``valid_for`` µs."""
 
     SINCE: ClassVar[int] = 4
 
@@ -184,9 +192,9 @@ class DecommissionOrder:
 
 @frozen
 class Twin:
-    """A node broadcasts this to notify ``peer`` that two processes use its id: ``process`` has sent
-    a heartbeat again, after another process had sent one. ``twin`` is the other process, as
-    ``process`` names it (P63)."""
+    """A node broadcasts this to notify ``peer`` that two processes may be running under its peer id
+    (P63). ``process`` is the id of the process that has sent the latest heartbeat. ``twin`` is the
+    id of the other process, if that heartbeat has named one."""
 
     peer: str
     process: str
@@ -195,8 +203,9 @@ class Twin:
 
 @frozen
 class RollbackNotice:
-    """A node sends this to a peer, with the newest state of the peer's store that it knows. If the
-    store is behind that state, it was rolled back (P71) or lost (P62)."""
+    """A node sends this to a peer whose store seems older than it was before, with the newest state
+    of that store that the sender knows. If the receiver's store is indeed behind that state, it was
+    rolled back (P71) or lost (P62)."""
 
     store: str
     life: int
@@ -229,15 +238,16 @@ class LostPromisesResponse:
 
 
 class Entry(NamedTuple):
-    """One record of a leaf, without its contents. ``hash`` is the first 8 bytes of the record's
-    digest."""
+    """One database record in a `SyncPage`, without its contents. ``hash`` is the first 8 bytes of
+    the record's hash, by which the receiver sees whether its own copy differs."""
 
     incarnation: str
     hash: bytes
 
 
 class SyncCursor(NamedTuple):
-    """The place where a round of an exchange begins: at this leaf, and after this internal name."""
+    """Where the next round begins when two nodes sync their directories: with the records in this
+    ``leaf`` of the Merkle tree, and with the promised names that sort after ``name``."""
 
     leaf: int = 0
     name: str = ""
@@ -248,13 +258,15 @@ SYNC_START: Final = SyncCursor()
 
 @frozen
 class SyncRequest:
-    """A node sends this to a peer to begin a round of anti-entropy. The receiver then lists the
-    leaves in which it differs.
+    """A node sends this to a peer to begin a round of anti-entropy, in which the two compare their
+    directories. The receiver responds with its records in those leaves of the directory's Merkle
+    tree that differ.
 
     ``number`` identifies the round in all its messages. ``leaves`` has the non-empty leaves of the
-    digest tree in ascending order, each as one byte for its number and 16 for its hash. ``keys``
-    has the same for API keys. The other fields describe the sender's store, as in a heartbeat. A
-    sender whose store is not whole also receives the promises of names (P61).
+    sender's tree in ascending order, each as one byte for its number and 16 for its hash. ``keys``
+    has the same for API keys. The other fields describe the sender's store, as in a heartbeat. If
+    the sender's store is new (not ``whole``), the receiver also sends it the promises that it has
+    made for the names of new databases (P61).
     """
 
     number: int
@@ -271,10 +283,10 @@ class SyncRequest:
 
 @frozen
 class SyncPage:
-    """A node responds to a `SyncRequest` with these pages. Each lists its records in one leaf whose
-    incarnations are in (``after``, ``upto``], where an empty ``upto`` means the end of the leaf. A
-    record that is missing was either dropped or never seen, and the response to a `SyncWant` says
-    which (P20)."""
+    """A node responds to a `SyncRequest` with these pages. Each page lists the sender's records in
+    one leaf of the Merkle tree, as far as their incarnations sort after ``after`` and up to
+    ``upto``. An empty ``upto`` means the end of the leaf. A record that is not listed was either
+    dropped or never seen, and the response to a `SyncWant` says which (P20)."""
 
     number: int
     page: int
@@ -286,8 +298,9 @@ class SyncPage:
 
 @frozen
 class SyncNames:
-    """A node sends this page to a peer whose store is not whole. It has the promises of names that
-    the peer may have lost (P10, P61)."""
+    """A node responds with these pages to the `SyncRequest` of a peer whose store is new. They list
+    the attempts at a creation to which the sender has promised each database name, because the peer
+    may have made and lost the same promises (P10, P61)."""
 
     number: int
     page: int
@@ -296,12 +309,13 @@ class SyncNames:
 
 @frozen
 class SyncDone:
-    """A node sends this when it has sent all ``pages`` pages of a round.
+    """A node ends its response to a `SyncRequest` with this. ``pages`` is the number of pages that
+    it has sent in this round.
 
-    If the sender's store is ``whole``, a syncing node may count this directory. Before it does so,
-    it adds the nodes in ``known`` to those that it counts. ``store`` and ``life`` show whether the
-    sender's store can ever have been whole (P61). The next round begins at ``rest``, which is None
-    if this round was the last.
+    If the sender's store is ``whole``, a syncing receiver may count the sender towards the majority
+    that it has to sync from. Before it does so, it adds the nodes in ``known`` to its own known
+    nodes. ``store`` and ``life`` show whether the sender's store can ever have been whole (P61).
+    The next round begins at ``rest``, which is None if this round was the last.
     """
 
     number: int
@@ -315,9 +329,9 @@ class SyncDone:
 
 @frozen
 class SyncWant:
-    """A node responds to a `SyncPage` with its differences, in batches. It requests the records in
-    ``want``, and offers those in ``have``, which the page lacks. ``dropped`` lists the page's
-    records that it has seen and no longer has (P20)."""
+    """A node responds to a `SyncPage` with the differences that it has found, in batches. It
+    requests the records in ``want``, and offers those in ``have``, which the page lacks.
+    ``dropped`` lists the page's databases that the sender knows to be dropped (P20)."""
 
     number: int
     batch: int
@@ -329,9 +343,9 @@ class SyncWant:
 @frozen
 class SyncRecords:
     """A node responds to a `SyncWant` with as many of the requested records as fit, and the
-    receiver requests the others again. It also lists the records that it wants in return, and those
-    that are dropped. If ``number`` is 0, the message has records that the receiver wanted, or has
-    in an older version."""
+    receiver requests the others again. ``want`` lists the offered records that the sender wants in
+    return, and ``dropped`` those that it knows to be dropped. If ``number`` is 0, the message is
+    outside any round, and has records that the receiver wanted, or has only in an older version."""
 
     number: int
     batch: int
@@ -342,8 +356,8 @@ class SyncRecords:
 
 @frozen
 class SyncKeys:
-    """A node sends this page with all the API keys that it knows in the leaves that differ
-    (P23)."""
+    """A node responds to a `SyncRequest` with these pages, which have all its API keys in those
+    leaves of the Merkle tree that differ from the requester's (P23)."""
 
     number: int
     page: int
@@ -369,8 +383,9 @@ class TokenGenerationRequest:
 
 @frozen
 class TokenGenerationResponse:
-    """A node responds to a `TokenGenerationRequest` with the token generation and the reserved
-    generation that it has stored. A syncing node does not respond (P24)."""
+    """A node responds to a `TokenGenerationRequest` with two numbers from its record of the
+    database: the current token generation, and the highest one that a revocation has reserved. A
+    syncing node does not respond (P24)."""
 
     round: str
     generation: int
@@ -379,8 +394,9 @@ class TokenGenerationResponse:
 
 @frozen
 class SyncLimits:
-    """A node sends this page with the applications' limits in the leaves that differ. With
-    ``number`` 0, it broadcasts the limits that an operator has just changed (R69)."""
+    """A node responds to a `SyncRequest` with these pages, which have the applications' limits in
+    those leaves of the Merkle tree that differ from the requester's. With ``number`` 0, a node
+    broadcasts the limits that an operator has just changed (R69)."""
 
     number: int
     page: int
@@ -392,8 +408,9 @@ class SyncLimits:
 
 @frozen
 class CreateRequest:
-    """A node broadcasts this when its client has used a name that it does not know. The attempt
-    names the coordinator that the node expects (R40)."""
+    """A node broadcasts this to have a database created, usually because its client has written to
+    a name that it does not know. ``attempt`` names the node that should coordinate the creation
+    (R40)."""
 
     attempt: Attempt
     app: str
@@ -406,7 +423,7 @@ class CreateRequest:
 @frozen
 class CreateResponse:
     """A node responds to a `CreateRequest` by sending the coordinator what it knows about the name
-    (P10), and its offer.
+    (P10), and whether it offers to be a member.
 
     - ``stance`` is *known* if ``record`` is a living incarnation of the name. It is *denied* if the
       sender knows none, and durably promises the name to this attempt. It is *unsure* if the sender
@@ -415,8 +432,9 @@ class CreateResponse:
       under the attempt ``stored``.
     - ``room`` is the number of the sender's free slots. If there is no offer, ``shortage`` and
       ``error`` give the reason. An unhealthy node sets only ``error``.
-    - ``life`` is the number of the sender's store, and ``known`` lists the other nodes that it
-      counts. The coordinator adds them to its own before it counts the response (P11).
+    - ``life`` says that the sender is on its n-th store, and ``known`` lists the other nodes that
+      it counts. The coordinator adds those to its own known nodes before it counts the response
+      (P11).
     """
 
     attempt: Attempt
@@ -438,9 +456,9 @@ class CreateResponse:
 
 @frozen
 class CreateSuperseded:
-    """The coordinator sends this to the requesters if the name is promised to an attempt with the
-    number ``higher``. If that attempt creates nothing either, the next one needs a still higher
-    number (P10)."""
+    """The coordinator of a creation sends this to the nodes that have requested it, if the name is
+    promised to a competing attempt with the number ``higher``. If that attempt creates no database
+    either, the next attempt needs a still higher number (P10)."""
 
     app: str
     name: str
@@ -449,8 +467,9 @@ class CreateSuperseded:
 
 @frozen
 class CreateFailed:
-    """The coordinator sends this to the requesters if the attempt has failed. The name is then free
-    again."""
+    """The coordinator of a creation sends this if its attempt has failed. The nodes that have
+    requested the creation then answer their clients, and those that have offered to be members
+    release their slots."""
 
     attempt: Attempt
     app: str
@@ -461,8 +480,9 @@ class CreateFailed:
 
 @frozen
 class FetchOrigin:
-    """The coordinator sends this to the chosen members until they have responded. They fetch the
-    creation's origin from ``sources``, or from the bucket (H6)."""
+    """The coordinator of a creation sends this to the chosen members until they have responded.
+    They fetch the database's initial contents (its *origin*) from the nodes in ``sources``, or from
+    the bucket (H6)."""
 
     creation: Creation
     sources: tuple[str, ...]
@@ -470,8 +490,8 @@ class FetchOrigin:
 
 @frozen
 class OriginFetched:
-    """A member responds to a `FetchOrigin` with this. It holds the origin durably, unless there is
-    an ``error``."""
+    """A member responds to a `FetchOrigin` with this. It has durably stored the new database's
+    initial contents, unless there is an ``error``."""
 
     incarnation: str
     error: str = ""
@@ -528,7 +548,8 @@ class DropRequest:
 
     incarnation: str
     until: int = 0
-    """The value from that member's :class:`DropCheck`, or 0 before the check."""
+    """The ``until`` of the receiver's :class:`DropCheck`, if this request confirms such a check. It
+    is 0 in the first request."""
 
 
 @frozen
@@ -538,7 +559,8 @@ class DropCheck:
 
     incarnation: str
     until: int
-    """The response is valid until this time (µs, on the sender's clock)."""
+    """The operator's node must confirm by repeating its request before this time (µs, on the
+    sender's clock)."""
 
 
 @frozen
@@ -549,7 +571,8 @@ class PrepareDrop:
     incarnation: str
     epoch: int
     until: int = 0
-    """The value from that member's :class:`PrepareDropCheck`, or 0 before the check."""
+    """The ``until`` of the receiver's :class:`PrepareDropCheck`, if this message confirms such a
+    check. It is 0 in the first message."""
 
 
 @frozen
@@ -559,7 +582,8 @@ class PrepareDropCheck:
     incarnation: str
     epoch: int
     until: int
-    """The response is valid until this time (µs, on the sender's clock)."""
+    """The coordinator must confirm by repeating its :class:`PrepareDrop` before this time (µs, on
+    the sender's clock)."""
 
 
 @frozen
@@ -573,8 +597,9 @@ class DropPrepared:
 
 @frozen
 class Dropped:
-    """A node broadcasts this when it drops an incarnation, and sends it to a peer that has missed
-    the drop. The receiver deletes the record, whose dot stays in the context (P20)."""
+    """A node broadcasts this when it drops a database, and sends it to a peer that has missed the
+    drop. The receiver deletes the record, but remembers that it has seen the database's creation,
+    so that the record cannot come back (P20)."""
 
     incarnation: str
 
@@ -617,8 +642,9 @@ class ReplicaStatus:
 
 @frozen
 class ReplicaStatusRequest:
-    """A member requests the `ReplicaStatus` of other members, for example when it has stopped for a
-    sleep that no record confirms, or when it runs alone (P33)."""
+    """A member requests the `ReplicaStatus` of other members. It does so, for example, if it has
+    stopped for a hibernation that the database's record does not show, or if it has started and
+    finds no quorum (P33)."""
 
     incarnation: str
 
@@ -644,17 +670,20 @@ class MembersStored:
 
 @frozen
 class JoinRequest:
-    """A member that has no usable data sends this to each other member, to request to join (P54).
+    """A member that has no usable data sends this to each other member, to request to join the Raft
+    group and get a new copy (P54).
 
     ``token`` identifies the request. ``offer`` has the sender's Raft address, and its ``join`` is
-    the join stamp of an incomplete replica, or 0.
+    the join stamp (the last part of the Raft node id) under which the sender has already begun a
+    copy, or 0.
     """
 
     incarnation: str
     token: str
     offer: Member
     stamp: int = 0
-    """The join stamp that the sender has in its own list of members."""
+    """The sender's join stamp in its own copy of the record. If the receiver's record has a higher
+    one, the sender was admitted meanwhile, and this request is outdated."""
 
 
 @frozen
@@ -663,8 +692,8 @@ class JoinOrder:
     member that the record names (P51, P53).
 
     The order is sent only after the receiver's former node id has left the Raft configuration. The
-    replica has caught up once it has applied ``index``, as the leader had then. The replica needs
-    ``size`` bytes of disk.
+    new replica has caught up once it has applied ``index``, which was the leader's applied index at
+    that time. The replica needs ``size`` bytes of disk.
     """
 
     record: Record
@@ -675,9 +704,9 @@ class JoinOrder:
 
 @frozen
 class CurrentRequest:
-    """A member sends this to each other member, to check that the database is still asleep under
-    the seal of this epoch. ``stamp`` is that of the newest list of members that the sender knows
-    (P35)."""
+    """Before a member serves a read from its sealed file, it sends this to each other member, to
+    check that the database still hibernates under the seal of ``epoch``. ``stamp`` is the version
+    of the newest list of members that the sender knows (P35)."""
 
     incarnation: str
     number: int
@@ -687,8 +716,8 @@ class CurrentRequest:
 
 @frozen
 class CurrentResponse:
-    """A member responds to the `CurrentRequest` of this ``number``, and says whether it is still
-    asleep."""
+    """A member responds to the `CurrentRequest` with this ``number``. ``asleep`` says whether its
+    replica still hibernates under that seal, or at least has taken no part in Raft since."""
 
     incarnation: str
     number: int
@@ -697,17 +726,18 @@ class CurrentResponse:
 
 @frozen
 class LeaseRequest:
-    """A node requests a lease for all databases that it leads (P80). ``at`` is the sender's time,
-    which only the sender interprets."""
+    """A node requests a read lease for all databases that it leads (P80). ``at`` is the time on the
+    sender's clock. The response repeats it, because the lease counts from the request."""
 
     at: int
 
 
 @frozen
 class LeaseResponse:
-    """The response to the `LeaseRequest` with this ``at``. The sender follows the requester in
-    these ``databases``, and promises to support no other candidate in them for a while. Each is
-    named by its incarnation and the stamp of its members. A long list takes several responses."""
+    """A node responds to the `LeaseRequest` with this ``at``. It follows the requester as the Raft
+    leader of these ``databases``, and promises to support no other candidate in them for a while.
+    Each database is named by its incarnation and the version of its list of members. A long list
+    takes several responses."""
 
     at: int
     databases: tuple[str, ...]
@@ -715,8 +745,9 @@ class LeaseResponse:
 
 @frozen
 class Following:
-    """With each heartbeat, a node sends this to each node that its replicas have as their leader.
-    For each database that the receiver does not lead, it sends a `PreVoteResponse`."""
+    """With each heartbeat, a node sends this to each other node that it believes to lead some of
+    its databases, and lists those. For each of them that the receiver does not in fact lead, the
+    receiver sends back a `PreVoteResponse`."""
 
     incarnations: tuple[str, ...]
 
@@ -731,7 +762,8 @@ class WakeProgress:
 
 @frozen
 class MoveRequest:
-    """A follower's node sends this to its leader's, to have its replica moved to ``target``."""
+    """A node with too many awake replicas sends this to the node that leads one of its databases,
+    to have its replica of that database moved to the node ``target``."""
 
     SINCE: ClassVar[int] = 4
 
@@ -751,7 +783,8 @@ class ReplacementNeeded:
 @frozen
 class ReplacementOffer:
     """A node that is not a member responds to a `ReplacementNeeded` with this. ``host`` is the host
-    of its Raft port. ``room`` is the number of databases that it could take, or 0."""
+    of its Raft address. ``room`` is the number of its free slots for databases, or 0 if it cannot
+    take the replica."""
 
     incarnation: str
     host: str
@@ -760,8 +793,9 @@ class ReplacementOffer:
 
 @frozen
 class TransferRequest:
-    """A leader's node sends this to the member that should succeed it, which then holds a
-    pre-vote. The leader supports that only while it admits no query."""
+    """A leader's node sends this to the member that should take over the leadership, which then
+    holds a pre-vote. The leader supports that pre-vote only while its gate is closed to new
+    queries."""
 
     SINCE: ClassVar[int] = 4
 
@@ -774,7 +808,8 @@ class PreVoteRequest:
     round. ``leader`` is the member that the sender follows and suspects, or empty if it knows
     none.
 
-    If ``token`` is 0, the message requests nothing, and says that the sender campaigns."""
+    If ``token`` is 0, the message requests nothing. It notifies the members that the sender's Raft
+    election is still under way."""
 
     incarnation: str
     token: int
@@ -783,9 +818,10 @@ class PreVoteRequest:
 
 @frozen
 class PreVoteResponse:
-    """A member responds to a `PreVoteRequest` with this, unless it goes on leading. ``votes`` means
-    that its rqlited is running. ``leader`` is the member that it follows, or to which it has
-    made a promise. It is empty if there is none, or if a check of that leader has failed.
+    """A member responds to a `PreVoteRequest` with this, unless it is the leader and stays so.
+    ``votes`` means that its rqlited is running, and so could vote. ``leader`` is the member that it
+    follows, or to which it has granted a read lease. It is empty if there is none, or if a check of
+    that leader has failed.
 
     If ``token`` is 0, the message responds to no request, and says that the sender
     does not lead."""
@@ -801,9 +837,9 @@ class PreVoteResponse:
 
 @frozen
 class PromiseRequest:
-    """A coordinator requests each member to promise this epoch to it durably. ``stamp`` is that of
-    the list of members that the sender knows. A member that knows a newer list rejects the request
-    (P1)."""
+    """A coordinator requests each member to promise this epoch to it durably. ``stamp`` is the
+    version of the list of members that the sender knows. A member that knows a newer list rejects
+    the request (P1)."""
 
     incarnation: str
     epoch: int
@@ -830,9 +866,9 @@ class PromiseResponse:
 
 @frozen
 class IdleUpdate:
-    """A member notifies the lowest eligible member whether the database is idle on its node. The
-    database is idle if no query has passed its gates, or reached rqlited directly, for long
-    enough."""
+    """A member notifies the coordinator of hibernations, which is the eligible member with the
+    lowest peer id, whether the database is idle on its node. It is idle there if no query has
+    passed its gate for long enough."""
 
     incarnation: str
     idle: bool
@@ -840,8 +876,8 @@ class IdleUpdate:
 
 @frozen
 class SleepProposal:
-    """The coordinator proposes a sleep to each member. The member closes its gates, drains the
-    queries in flight, and then votes (P30)."""
+    """The coordinator proposes to each member that the database hibernates. The member closes its
+    gate, waits for the queries in flight to end, and then votes (P30)."""
 
     incarnation: str
     epoch: int
@@ -865,7 +901,8 @@ class SleepVote:
 
 @frozen
 class SealRequest:
-    """The coordinator sends this twice, once all members have voted (P34).
+    """The coordinator of a hibernation sends this twice after the members have voted, to find out
+    whether their replicas are equal, so that they can be sealed (P34).
 
     The first request has ``index`` -1, and goes to the Raft leader's node, which makes a strong
     read and returns the applied index. The second has that index, and goes to all members, which
@@ -890,10 +927,11 @@ class SealResponse:
 
 @frozen
 class SleepCommit:
-    """The coordinator sends this to each member when the sleep is decided. The member stops if this
-    very process has voted for the epoch, and has promised no higher one (P32). ``index`` is the
-    seal's applied index, or -1 for a sleep without a seal. ``conflict`` means that there is no seal
-    because no majority of the replicas has equal data (P38)."""
+    """The coordinator sends this to each member when the sleep is decided. The member stops its
+    rqlited if it has voted for this epoch, has not restarted since, and has promised no higher
+    epoch (P32). ``index`` is the seal's applied index, or -1 for a sleep without a seal.
+    ``conflict`` means that there is no seal because no majority of the replicas has equal data
+    (P38)."""
 
     incarnation: str
     epoch: int
@@ -904,7 +942,8 @@ class SleepCommit:
 @frozen
 class SleepAbort:
     """The coordinator sends this to each member when it aborts a sleep. The member reopens its
-    gates, and fences the epoch (P3). ``odd`` lists the members whose data has diverged (P38)."""
+    gates, and fences the epoch (P3). ``odd`` lists the members whose replicas differ from the
+    others (P38)."""
 
     incarnation: str
     epoch: int
@@ -914,7 +953,8 @@ class SleepAbort:
 
 @frozen
 class SleepReport:
-    """A member notifies the coordinator that it has observed the exit of its rqlited (P33, P34)."""
+    """A member notifies the coordinator of a hibernation that its rqlited has exited (P33, P34).
+    ``clean`` means that the database file alone has all writes up to the Raft index ``applied``."""
 
     incarnation: str
     epoch: int
@@ -933,8 +973,9 @@ class HistoryUploaded:
 
 @frozen
 class SleepRequest:
-    """A node requests each member to let this database sleep early, once nobody has used it for
-    ``idle`` µs. The sender needs the database's slot, or an operator wants the sleep."""
+    """A node requests each member to let this database hibernate before its usual timeout, as soon
+    as nobody has used it for ``idle`` µs. Either the sender needs the database's slot of
+    ``max_databases`` for another one, or an operator has ordered the hibernation."""
 
     incarnation: str
     idle: int
@@ -945,8 +986,8 @@ class SleepRequest:
 
 @frozen
 class WakeIntent:
-    """Any node may broadcast this to wake a database. It ends the sleep of this epoch, and no other
-    (P40)."""
+    """Any node may broadcast this to wake a database. It ends only the hibernation that began in
+    ``epoch``, so a delayed message cannot end a later one (P40)."""
 
     incarnation: str
     epoch: int
@@ -963,39 +1004,43 @@ class Goal:
     """The contents of the next generation. None means the contents at the end of the current
     generation."""
     members: tuple[str, ...] = ()
-    """The members of the next generation. If this is empty, they are the members that have
-    joined."""
+    """The peer ids of the next generation's members. If this is empty, the current members stay,
+    without any candidate that has not joined yet."""
     evict: bool = False
-    """If true, the next generation's members keep no files. This is ignored if any member has
-    bootstrapped the current generation (H7)."""
+    """If true, the next generation is evicted: only the bucket has its data, and its members keep
+    no files. This is ignored if any member has bootstrapped the current generation (H7)."""
     sources: tuple[str, ...] = ()
     """The nodes that have the origin's history, besides the members."""
     key: str = ""
-    """An operator's idempotency key, under which the record gets a receipt."""
+    """The idempotency key of an operator's restore or recovery, or empty. The result is stored
+    under this key in the database's record."""
     recovers: bool = False
     """If true, this is a recovery, which proceeds without a majority (P68)."""
     bucket: Position | None = None
     """In a recovery, this is the newest position that the bucket has."""
     unless_after: Position | None = None
-    """The origin is ignored if the newest log ends after this position."""
+    """Makes a restore conditional: if the members' newest log ends after this position, ``origin``
+    is ignored, and the database keeps its contents."""
 
 
 @frozen
 class RestoreRequest:
-    """An operator's node sends this to the coordinator, and repeats it for as long as the operator
-    waits for this restore or recovery."""
+    """The node at which an operator has ordered a restore or a recovery sends this to the
+    coordinator, and repeats it for as long as the operator waits."""
 
     incarnation: str
     goal: Goal
     until: int = 0
-    """The value from the coordinator's :class:`RestoreCheck`, or 0 before the check."""
+    """The ``until`` of the coordinator's :class:`RestoreCheck`, if this request confirms such a
+    check. Otherwise it is 0."""
 
 
 @frozen
 class RestoreCheck:
     """The coordinator responds to a `RestoreRequest` with this, to check that the operator is still
-    waiting. The response to the check is valid until ``until`` (µs, on the sender's clock).
-    ``working`` means that members are fetching or reading data for the restore."""
+    waiting. The operator's node confirms by repeating its request, and that confirmation is valid
+    until ``until`` (µs, on the sender's clock). ``working`` means that members are fetching or
+    reading data for the restore."""
 
     incarnation: str
     key: str
@@ -1015,9 +1060,10 @@ class RestoreFailed:
 
 @frozen
 class PrefetchRequest:
-    """The coordinator sends this to the old and the new members. The receiver fetches the
-    generation's origin, if it has one, from ``sources``, and offers an address. In all messages of
-    a reconfiguration, ``token`` identifies one stage of one coordinator."""
+    """The coordinator of a reconfiguration sends this to the old and the new members, while the
+    database still serves. If ``generation`` is given, the receiver fetches its initial contents
+    from the nodes in ``sources``. It then responds with its Raft address. In all messages of a
+    reconfiguration, ``token`` identifies one stage of one coordinator's attempt."""
 
     record: Record
     token: str
@@ -1027,8 +1073,10 @@ class PrefetchRequest:
 
 @frozen
 class PrefetchResponse:
-    """A node responds to a `PrefetchRequest` with its address, or with an ``error``. ``has_log``
-    means that it would count in the fence, and ``awake`` that it runs the database."""
+    """A node responds to a `PrefetchRequest` with its Raft address in ``offer``, or with an
+    ``error``. ``has_log`` means that it has lost neither its log nor its promises, and so would
+    count for the majority that ends the generation. ``awake`` means that the database is running on
+    it."""
 
     incarnation: str
     token: str
@@ -1040,10 +1088,11 @@ class PrefetchResponse:
 
 @frozen
 class FenceRequest:
-    """The coordinator sends this to each member. The member stores the fenced record, stops,
-    promises ``epoch``, and reports the end of its log. The epoch is 0 in a recovery, which has
-    none. If ``links`` is true and the generation was never bootstrapped, the member also fetches
-    its origin."""
+    """The coordinator of a reconfiguration sends this to each member, to end the current
+    generation. The member stores the fenced record, stops its rqlited for good, promises ``epoch``,
+    and reports the end of its log. A recovery has no epoch, and sends 0. If ``links`` is true and
+    the member has never bootstrapped the generation, it first fetches that generation's origin into
+    its history."""
 
     record: Record
     token: str
@@ -1072,8 +1121,9 @@ class FenceResponse:
 
 @frozen
 class AcceptRequest:
-    """The coordinator sends this to the old and the new members. The receiver fetches what
-    ``successor`` needs, and then accepts it (H4)."""
+    """The coordinator of a reconfiguration sends this to the old and the new members. ``successor``
+    is the proposed first record of the next generation. The receiver fetches the data that this
+    generation begins with, and then accepts it as in Paxos (H4)."""
 
     record: Record
     token: str
@@ -1085,7 +1135,8 @@ class AcceptRequest:
 @frozen
 class AcceptResponse:
     """A node responds to an `AcceptRequest` with this. ``accepted`` means that it has durably
-    accepted the successor, and ``holds`` that it can bootstrap it (H6)."""
+    accepted the proposed generation. ``holds`` means that it has that generation's initial data,
+    and could bootstrap it as a member (H6)."""
 
     incarnation: str
     token: str

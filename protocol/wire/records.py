@@ -1,4 +1,5 @@
-"""The values of the directory (database records, API keys, limits), and how replicas of them merge.
+"""The values of the directory (database records, API keys, limits), and how two copies of one are
+merged.
 
 Only one node may write in each epoch, so the versions of a record are totally ordered (P5). A merge
 is a semilattice join: order and repetition do not matter, and no wall clock decides.
@@ -18,13 +19,14 @@ from protocol.ids import DatabaseName, Dot, Peer, check_pattern, dot_of, node_id
 from protocol.wire.versions import Since
 
 Phase = Literal["active", "hibernating", "quarantined"]
-"""The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
-``protocol.charts.lifecycle``."""
+"""A database's state as its record has it, and so as all nodes see it. Each member also has a finer
+state of its own, such as idle or waking (``protocol.charts.lifecycle``)."""
 
 Scope = Literal["read", "write", "admin", "operator"]
-"""What a key may do. An operator key belongs to no application, and manages the cluster (R70)."""
+"""What an API key may do. A key with the scope ``operator`` belongs to no application, and manages
+the cluster (R70)."""
 SCOPES: Final[tuple[Scope, ...]] = ("read", "write", "admin")
-"""The scopes within an application. Each includes those before it."""
+"""The scopes of an application's keys. Each scope permits all that those before it permit."""
 _KEY_ID: Final = re.compile(r"[0-9a-f]{8}")
 _POSITION: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})")
 
@@ -42,15 +44,15 @@ class Position(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Position:
         """Parse a text such as ``3.1042``. Raises ValueError if it is not a position."""
-        found = _POSITION.fullmatch(text)
-        if found is None:
+        match = _POSITION.fullmatch(text)
+        if match is None:
             raise ValueError(f"{text[:64]!r} is not a position, such as 3.1042")
-        return cls(int(found[1]), int(found[2]))
+        return cls(int(match[1]), int(match[2]))
 
 
 class LogEnd(NamedTuple):
-    """The last entry of a stopped member's log. The greater of two is the newer log (Raft, §5.4.1).
-    The entry may not be committed."""
+    """The term and index of the last entry in a stopped member's Raft log, which may not be
+    committed. Of two such values, the greater belongs to the more up-to-date log (Raft, §5.4.1)."""
 
     generation: int
     term: int
@@ -62,15 +64,16 @@ class LogEnd(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """The contents with which a generation begins: a position in some history."""
+    """The initial contents of a generation, given as a position in the history of this or another
+    database."""
 
     history: str = ""
-    """The id of an incarnation, or ``staged-<hex>`` for an imported file. An empty string stands
-    for the empty database."""
+    """The history that has the contents: the id of an incarnation, or ``staged-<hex>`` for an
+    imported file. An empty string stands for the empty database."""
     position: Position = Position(0, 0)
     term: int = 0
-    """If this is not 0, the position is the end of a stopped log with this last term, so the log's
-    tail may not be archived yet."""
+    """If ``position`` is the end of a stopped member's log, the Raft term of that last entry, and
+    otherwise 0. The last entries of such a log may not be archived in the history yet."""
 
 
 EMPTY: Final = Origin()
@@ -78,7 +81,8 @@ EMPTY: Final = Origin()
 
 @frozen
 class Generation:
-    """One Raft group of an incarnation. Each member bootstraps it from ``origin`` (P12)."""
+    """One of the Raft groups that a database has in its life, one after the other. Each of the
+    group's first members bootstraps it with the contents of ``origin`` (P12)."""
 
     number: int = 1
     """The generation's number, which equals ``Version.generation`` and ``Stamp.generation`` of the
@@ -88,13 +92,13 @@ class Generation:
     """The Raft index of the generation's first snapshot, so that ``Position(number, index)`` has
     the origin's contents. It is never below the index of ``end``."""
     end: LogEnd | None = None
-    """Where the previous generation ended."""
+    """The last log entry of the previous generation, or None if there was none."""
     evicted: bool = False
     """If true, the members hold no files, and only the bucket has the origin."""
 
     @property
     def start(self) -> Position:
-        """The position that has the origin's contents."""
+        """The generation's first position, at which the database has the contents of ``origin``."""
         return Position(self.number, self.index)
 
 
@@ -103,8 +107,9 @@ FIRST_GENERATION: Final = Generation()
 
 class Version(NamedTuple):
     """A record's version, compared field by field (P5). ``generation`` is the number of the Raft
-    group, ``sequence`` counts the writes within an epoch. ``writer`` is a store id, or the
-    founder's peer id in a record that a restored cluster has not given members yet."""
+    group, and ``sequence`` counts the writes of the record within ``epoch``. ``writer`` is the
+    store id of the node that wrote this version. While a database of a restored cluster has no
+    members yet, it is the peer id of the cluster's first node instead."""
 
     generation: int
     epoch: int
@@ -113,20 +118,22 @@ class Version(NamedTuple):
 
 
 class Attempt(NamedTuple):
-    """The n-th attempt to create a name. A higher attempt supersedes a lower one (P10)."""
+    """The ``n``-th attempt to create a database of some name, and the node that coordinates it. As
+    with Paxos's ballots, a higher attempt supersedes a lower one (P10)."""
 
     n: int
     coordinator: Peer
 
 
 Membership = tuple[int, tuple[tuple[Peer, str, int], ...]]
-"""The wanted number of members, and each member with its host and Raft port. The port of a
-candidate is 0."""
+"""The number of members that a database should have, and the peer id, host and Raft port of each
+member that it has. The port is 0 for a candidate, which has not joined yet."""
 
 
 class Stamp(NamedTuple):
-    """The version of the ``members`` register: (generation, epoch, sequence within the
-    epoch). An epoch has one writer, so two changes never have the same stamp (P22)."""
+    """The version of a record's list of members. ``sequence`` counts the changes of that list
+    within ``epoch``. Only one node writes in each epoch, so two different lists never have the same
+    stamp (P22)."""
 
     generation: int
     epoch: int
@@ -134,16 +141,17 @@ class Stamp(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """Proof that all members stopped cleanly in ``epoch``, with everything up to index ``applied``
-    in the database file (P34)."""
+    """The proof that all members of a database have stopped cleanly for the hibernation of
+    ``epoch``, each with all writes up to the Raft index ``applied`` in its database file (P34)."""
 
     epoch: int
     applied: int
 
 
 class Preference(NamedTuple):
-    """An operator's override of the settings for one database. It is a last-writer-wins register,
-    ordered by (``change``, ``store``), so nodes converge without a coordinator."""
+    """An operator's override of the settings for one database. ``change`` counts the overrides, and
+    ``store`` is the store id of the node that made this one. The highest pair of the two wins a
+    merge, so all nodes converge without a coordinator."""
 
     change: int = 0
     store: str = ""
@@ -158,14 +166,15 @@ NO_PREFERENCE: Final = Preference()
 
 
 class Bookmark(NamedTuple):
-    """A name for a position. Each name is a last-writer-wins register, ordered by ``change`` and
-    then by the position. A deleted bookmark has ``generation`` 0."""
+    """A name that an operator has given to the position ``generation.entry`` in a database's
+    history. Of two bookmarks with the same name, the one with the higher ``change`` wins a merge,
+    and then the one with the later position. A deleted bookmark has ``generation`` 0."""
 
     name: str
     change: int
     generation: int
     entry: int
-    """The position's index."""
+    """The Raft index of the bookmarked position."""
 
 
 def join_bookmarks(left: tuple[Bookmark, ...], right: tuple[Bookmark, ...]) -> tuple[Bookmark, ...]:
@@ -183,15 +192,18 @@ def join_bookmarks(left: tuple[Bookmark, ...], right: tuple[Bookmark, ...]) -> t
 
 @frozen
 class Member:
-    """A replica's entry in the record: its Raft address, and the join stamp in its node id
-    (P54)."""
+    """A replica's entry in its database's record. ``host`` and ``raft`` are the host and port of
+    its Raft address. The port is 0 for a *candidate*, which has not joined the Raft group yet."""
 
     peer: Peer
     host: str
     raft: int
     join: int = 0
+    """The *join stamp*, which is part of the member's Raft node id. It is 0 for a generation's
+    first members. A member that joins later gets the epoch in which it was admitted (P54)."""
     store: str = ""
-    """The store that may bootstrap the generation as this member (P12)."""
+    """The id of the only store on this peer that may bootstrap the generation as this member
+    (P12)."""
 
     @property
     def address(self) -> str:
@@ -203,8 +215,8 @@ class Member:
 
 @frozen
 class Creation:
-    """The immutable facts of an incarnation. ``attempt`` is the attempt that began the creation,
-    even if a later attempt takes it over (P11)."""
+    """The facts about a database that are fixed when it is created. ``attempt`` is the attempt that
+    began the creation, even if a later attempt has completed it (P11)."""
 
     incarnation: str
     app: str
@@ -234,8 +246,9 @@ class Creation:
 
 
 class Receipt(NamedTuple):
-    """The result of a restore or recovery with this idempotency ``key``: ``generation`` began with
-    the contents at ``restored``, and the one before it ended at ``undo``."""
+    """The result of a restore or recovery with the idempotency key ``key``. It has begun
+    ``generation`` with the contents at the position ``restored``. The previous generation ended at
+    ``undo``, so a restore to that position undoes it."""
 
     key: str
     generation: int
@@ -245,7 +258,8 @@ class Receipt(NamedTuple):
 
 @frozen
 class Record:
-    """The directory's entry for one incarnation. ``members`` is versioned by ``stamp`` (P22)."""
+    """The directory's entry for one incarnation of a database. The list ``members`` has a version
+    of its own, ``stamp``, and is merged apart from ``version`` (P22)."""
 
     creation: Creation
     version: Version
@@ -255,15 +269,17 @@ class Record:
     seal: Seal | None = None
     preference: Preference = NO_PREFERENCE
     token_generation: int = 0
-    """Each revocation raises this number. A token that names a lower number is revoked (P24)."""
+    """Each revocation of the database's tokens raises this number. A token that was issued with a
+    lower number is revoked (P24)."""
     token_reserved: int = 0
-    """The highest token generation that a revocation has reserved. It revokes nothing."""
+    """The highest token generation that a revocation has reserved before publishing it. Raising
+    this number revokes no token yet."""
     generation: Generation = FIRST_GENERATION
     """The current Raft group. It changes only with ``version.generation``."""
     bookmarks: tuple[Bookmark, ...] = ()
     fenced: bool = False
-    """If true, the current Raft group has ended, and no member that knows this starts it again
-    (H5)."""
+    """If true, the current Raft group has been ended for a reconfiguration. A member that has this
+    record never starts that group again (H5)."""
     receipts: tuple[Receipt, ...] = ()
     """The receipts of the last restores and recoveries, oldest first."""
     max_size: Annotated[int, Since(3)] = 0
@@ -276,7 +292,8 @@ class Record:
 
     @property
     def bookmarked(self) -> dict[str, Position]:
-        """The positions that retention has to keep, by their names."""
+        """The positions of the database's bookmarks, by name. The history must keep these positions
+        however old they are."""
         return {
             bookmark.name: Position(*bookmark[2:])
             for bookmark in self.bookmarks
@@ -293,14 +310,14 @@ class Record:
         return next((receipt for receipt in self.receipts if receipt.key == key), None)
 
     def counts(self, peer: Peer) -> bool:
-        """Return whether the peer counts for quorums. A candidate, with no Raft port yet, does not
-        (R44)."""
+        """Return whether ``peer`` is a member that counts for the database's quorums. A candidate,
+        which has not joined and has no Raft port yet, does not count (R44)."""
         member = self.member(peer)
         return member is not None and member.raft != 0
 
     def only(self, peer: Peer) -> bool:
-        """Return whether this peer is the only joined member. There may be a candidate beside
-        it."""
+        """Return whether ``peer`` is the database's only member, apart from candidates that have
+        not joined yet."""
         return [member.peer for member in self.joined] == [peer]
 
     @property
@@ -315,14 +332,15 @@ class Record:
 
     @property
     def membership(self) -> Membership:
-        """The only part of the record that determines whether a member is missing or has moved."""
+        """The wanted number of members, and the members with their addresses. Records that agree in
+        this can be checked together for missing or moved members."""
         return self.wanted, tuple(
             [(member.peer, member.host, member.raft) for member in self.members]
         )
 
     @property
     def quorum(self) -> int:
-        """A majority of the joined members."""
+        """The number of members that are a majority of those that have joined."""
         return len(self.joined) // 2 + 1
 
     @property
@@ -330,14 +348,14 @@ class Record:
         return tuple(member.peer for member in self.members)
 
     def at(self, version: Version, phase: Phase, seal: Seal | None = None) -> Record:
-        """Return the record in another phase, under a later version. Any earlier seal is
-        removed."""
+        """Return a copy of the record with the later ``version``, and with this ``phase`` and
+        ``seal``. An earlier seal is not kept."""
         assert version > self.version, (version, self.version)
         return evolve(self, version=version, phase=phase, seal=seal)
 
     def with_tokens(self, generation: int, reserved: int) -> Record:
-        """Return the record with at least this token generation, and at least this reserved one
-        (P24)."""
+        """Return the record with ``token_generation`` raised to at least ``generation``, and
+        ``token_reserved`` to at least ``reserved`` (P24)."""
         if generation <= self.token_generation and reserved <= self.token_reserved:
             return self
         return evolve(
@@ -347,11 +365,11 @@ class Record:
         )
 
     def of(self, members: tuple[Member, ...]) -> Record:
-        """Return the record with other members and a new stamp, in the same version. The caller
-        must hold the promise of the version's epoch."""
+        """Return a copy of the record with these ``members`` and the next ``stamp``, but the same
+        ``version``. The members must have promised that version's epoch to the caller."""
         generation, epoch, _, _ = self.version
-        again = self.stamp[:2] == (generation, epoch)
-        stamp = Stamp(generation, epoch, self.stamp.sequence + 1 if again else 0)
+        same_epoch = self.stamp[:2] == (generation, epoch)
+        stamp = Stamp(generation, epoch, self.stamp.sequence + 1 if same_epoch else 0)
         return evolve(self, members=members, stamp=stamp)
 
 
@@ -361,9 +379,9 @@ def enough(peers: Iterable[Peer], record: Record) -> bool:
 
 
 def initial_record(creation: Creation) -> Record:
-    """Return the first record of a database. The writer of epoch 1 is the creation itself, so every
-    node that finishes the creation writes exactly this record (P5). Only an empty database begins
-    awake."""
+    """Return the first record of a database. It depends only on ``creation``, so every node that
+    completes the creation writes exactly the same record (P5). An empty database begins awake, and
+    one with initial data begins hibernating."""
     return Record(
         creation,
         Version(1, 1, 0, creation.dot.store),
@@ -381,16 +399,17 @@ def quarantined(record: Record) -> Record:
 
 
 def by_creation(record: Record) -> tuple[Attempt, str]:
-    """Return the sort key that chooses between two databases of one name. It uses only immutable
-    facts (P15). A database that was created after the other one was dropped has the higher attempt
-    (P10)."""
+    """Return the sort key that decides between two databases with the same name: the one with the
+    higher key keeps the name. The key never changes, so all nodes decide alike (P15). A database
+    that was created after the other one was dropped has the higher attempt (P10)."""
     return record.creation.attempt, record.incarnation
 
 
 def join(left: Record, right: Record) -> Record:
-    """Merge two views of one incarnation. The result has the facts of the later version, the
-    members of the later stamp, the later preference and bookmarks, and the higher token generation
-    (P24). A quarantine ends only in a later generation, whatever else is written (P15)."""
+    """Merge two copies of one database's record. The result has the phase and seal of the later
+    version, the members of the later stamp, the later preference and bookmarks, and the higher
+    token generation (P24). If either copy is quarantined, so is the result, unless the other has a
+    later generation (P15)."""
     assert left.incarnation == right.incarnation
     if left.version == right.version and (left.phase, left.seal) != (right.phase, right.seal):
         # Only a rolled-back store writes a version twice. All nodes must choose alike (P62).
@@ -418,11 +437,12 @@ def join(left: Record, right: Record) -> Record:
 
 @frozen
 class ApiKey:
-    """An API key, known by the SHA-256 of its text, which no node has. Only ``revoked`` changes,
-    and only once (P23). Raises ValueError for invalid values."""
+    """An API key as the nodes store it, with the SHA-256 of its secret text, but never the text
+    itself. The only change that it can have is its revocation, which is final (P23). The
+    constructor raises ValueError for invalid values."""
 
     id: str
-    """The hex digits by which people name the key."""
+    """The eight hex digits by which people refer to the key. They are not secret."""
     sha256: bytes
     app: str
     scope: Scope
@@ -430,11 +450,11 @@ class ApiKey:
     """When the key expires, in Unix seconds. 0 means never. Only gateways check this field."""
     name: str
     store: str
-    """The store of the node that created the key."""
+    """The store id of the node that created the key."""
     revoked: bool = False
     databases: str = "*"
-    """The name of the database that the key opens, in which ``*`` stands for any characters
-    (R24)."""
+    """The pattern of the database names to which the key gives access, in which ``*`` stands for
+    any characters (R24)."""
     row_limit: Annotated[int, Since(3)] = 0
     """The most rows that one transaction may change, or 0 for no limit. Only gateways check it."""
 
@@ -452,7 +472,8 @@ class ApiKey:
         elif self.app or self.databases != "*":
             raise ValueError("an operator key has no application, and no pattern of databases")
         check_pattern(self.databases)
-        # With a higher scope, a key could restore or drop the whole database instead.
+        # A row limit would be useless with a higher scope, because such a key could restore or drop
+        # the whole database.
         if self.row_limit < 0 or (self.row_limit and self.scope != "write"):
             raise ValueError("a row limit is a positive number, and needs the scope write")
 
@@ -464,8 +485,8 @@ class ApiKey:
 
 
 def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
-    """Merge two views of one key. The result is revoked if either view is (P23). Should the other
-    fields differ, every node chooses the same view."""
+    """Merge two copies of one API key. The result is revoked if either copy is (P23). Should their
+    other fields differ, every node chooses the same copy."""
     assert left.sha256 == right.sha256
     facts = attrgetter("store", "id", "app", "scope", "expires", "name", "databases", "row_limit")
     chosen = max(left, right, key=facts)
@@ -473,16 +494,16 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
 
 
 LimitKind = Literal["size", "databases", "rate", "backup-waived"]
-"""The kinds of limits. ``backup-waived`` is not a limit, but an operator's choice for the whole
-cluster, which is stored in the same way."""
+"""The kinds of an application's limits. ``backup-waived`` is not a limit. It records that an
+operator has chosen to run the cluster without a backup, and is only stored in the same way."""
 UNSET: Final = -1
 
 
 @frozen
 class AppLimit:
     """One limit of an application (R69), in bytes, databases, or requests a second. A ``value`` of
-    0 means unlimited, and ``UNSET`` means that the settings apply. A limit is versioned like a
-    :class:`Preference`."""
+    0 means unlimited, and ``UNSET`` means that the settings apply. Of two versions of a limit, the
+    one with the higher (``change``, ``store``) wins, as for a :class:`Preference`."""
 
     app: str
     kind: LimitKind

@@ -20,7 +20,8 @@ from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 
 class ProcessMark(NamedTuple):
-    """The number of steps in which a store has promised anything, up to the end of one process."""
+    """The id of one process that has run on a store, and the store's count of promises when that
+    process ended. The count rises with each step that promises something to other nodes."""
 
     process: str
     promised: int
@@ -34,38 +35,45 @@ class Identity:
     peer: str
     store: str
     created: int
-    """How many creations this store has begun. No pair of store id and number is ever used twice
-    (P14)."""
+    """How many creations of databases this node has begun with this store. Each one gets the next
+    number, so no pair of store id and number is ever used twice (P14)."""
     life: int
-    """The number of this store among those that its peer has had, beginning with 1."""
+    """Counts the stores that this node has had: it is 1 for the first, and rises each time that a
+    lost store is replaced."""
     process: str
-    """The last process on this store. ``promised`` is as in its :class:`ProcessMark`."""
+    """The id of the last process that has run on this store."""
     promised: int
+    """The store's count of promises, which rises with each step that promises something to other
+    nodes."""
     trail: tuple[ProcessMark, ...]
     """The processes before the last one, oldest first."""
     whole: bool
-    """Whether the store has all that its peer ever promised. That is so from the cluster's
-    bootstrap, or from the store's first sync (P61)."""
+    """Whether the store has every promise that its node has ever made. The store of a cluster's
+    first node has that from the beginning, and any other once it has first synced with a majority
+    (P61)."""
     decommissioning: bool
     """Whether an operator is decommissioning the node (R68)."""
 
 
 @frozen
 class NamePromise:
-    """This node has responded that it knows no such name, and promised it to this attempt (P10)."""
+    """This node has responded to a creation that it knows no database of this name, and has
+    promised to reject all attempts below ``attempt`` (P10). ``creation`` is the creation of the
+    name that it has stored, if any."""
 
     internal: str
     attempt: Attempt
     creation: Creation | None = None
     stored: Attempt | None = None
     """The attempt under which ``creation`` was last stored. It is higher than the creation's own
-    attempt once the creation has been resumed (P11)."""
+    attempt if another attempt has taken the creation over (P11)."""
 
 
 @frozen
 class EpochPromise:
-    """The highest epoch that this member has promised. An empty ``holder`` means that the epoch is
-    fenced (P1, P3)."""
+    """The highest epoch that this member has promised for a database, and the coordinator
+    (``holder``) that has got the promise. An empty ``holder`` means that the epoch is *fenced*, so
+    that nobody may use it (P1, P3)."""
 
     incarnation: str
     epoch: int
@@ -74,7 +82,8 @@ class EpochPromise:
 
 @frozen
 class ReplicaDirectory:
-    """This node's own replica, with the name of its directory."""
+    """This node has a replica of this incarnation, in the directory named ``internal``. The row is
+    needed to delete that directory after a drop, when the record is gone."""
 
     incarnation: str
     internal: str
@@ -82,8 +91,9 @@ class ReplicaDirectory:
 
 @frozen
 class Joining:
-    """This replica began empty under this join stamp, and has not caught up. Its log may be blank,
-    so a start must join the others, or wait for them (P53, P54)."""
+    """This replica began empty, with ``join`` as the join stamp in its Raft node id, and has not
+    caught up with the others yet. Its log may be empty, so when it starts, it must join the other
+    members or wait for their leader (P53, P54)."""
 
     incarnation: str
     join: int
@@ -91,8 +101,9 @@ class Joining:
 
 @frozen
 class Unstarted:
-    """This replica may bootstrap this generation, whose first Raft configuration is ``voters``. The
-    row is erased before its rqlited first starts, so it bootstraps only once (P12)."""
+    """This member's permission to bootstrap this generation, whose first Raft configuration is
+    ``voters``. The row is erased before rqlited first starts, so the member bootstraps only once
+    (P12)."""
 
     incarnation: str
     generation: int
@@ -110,8 +121,9 @@ class PreparedDrop:
 
 @frozen
 class Accepted:
-    """This member has accepted ``successor`` in this epoch, as the first record of the next
-    generation. The row is kept until the record has a later generation (H4)."""
+    """In a reconfiguration under ``epoch``, this member has accepted ``successor`` as the first
+    record of the next generation. The row is kept until the database's record has a later
+    generation (H4)."""
 
     incarnation: str
     epoch: int
@@ -120,9 +132,9 @@ class Accepted:
 
 @frozen
 class Known:
-    """A node that counts for majorities until it is retired (P64). ``joined`` means that its store
-    was whole once, so that it may have voted (P61). The other fields are the newest known state of
-    its store (P62)."""
+    """Another node of the cluster, which counts for majorities until it is retired (P64).
+    ``joined`` means that it may have finished its first sync, and so may have voted (P61). The
+    other fields are the newest values of its :class:`Identity` that this node has seen (P62)."""
 
     peer: str
     joined: bool = False
@@ -134,9 +146,9 @@ class Known:
 
 @frozen
 class UploadReceipt:
-    """What ``bucket`` is known to have of a replica. It has all writes up to ``through``, and if
-    ``complete`` is true, every write of the replica's log. ``complete`` is withdrawn before rqlited
-    starts."""
+    """Says how much of a replica's log is known to be in the bucket named ``bucket``. The bucket
+    has all writes up to ``through``. If ``complete`` is true, it has every write of the stopped
+    replica's log. That flag is reset before rqlited starts."""
 
     incarnation: str
     bucket: str
@@ -154,9 +166,9 @@ class Retired:
 
 @frozen
 class Forgotten:
-    """The store was lost, so this node no longer knows what it promised for this
-    incarnation. It promises nothing for it until every other member has reported its own promises
-    (P62)."""
+    """This node has lost an earlier store, and so no longer knows which epochs it has promised for
+    this database. It promises no further epoch until every other member has reported its own
+    promises (P62)."""
 
     incarnation: str
 
@@ -174,9 +186,9 @@ class RolledBack:
 
 @frozen
 class Seen:
-    """The creations of one store that this node has seen (P20): all up to ``upto``, and further
-    runs. ``beyond`` lists the first and last number of each run, so it grows only with aborted
-    creations."""
+    """The creations by the store ``store`` that this node has seen, by their numbers (P20). These
+    are all numbers up to ``upto``, and the ranges in ``beyond``, which lists the first and last
+    number of each. Only an aborted creation leaves a lasting gap, so that list stays short."""
 
     store: str
     upto: int

@@ -1,12 +1,13 @@
 """Turns values of our own classes into plain arrays, and back.
 
-The type hints of a class define its form; they are compiled once. Decoding trusts nothing: it
-checks every length, type and literal, makes only classes that a hint names, and raises
-:class:`CodecError` for anything that does not fit.
+The type hints of a class define its encoding, and are compiled once to an encoder and a decoder.
+Decoding checks every length, type and literal, creates only instances of the classes that a hint
+names, and raises :class:`CodecError` for anything that does not fit.
 
-A class becomes the array of its fields, and an absent value becomes null. One of several classes
-becomes ``[position in the union, fields]``. Sets are sorted, and mappings become pairs in their own
-order. So equal histories give equal bytes in every process.
+A class becomes the array of its fields, and an absent value becomes null. A value whose type is a
+union of several classes becomes ``[position in the union, fields]``. Sets are sorted, and mappings
+become pairs in their own order. So values that were built in the same way have the same bytes in
+every process.
 
 Fields that a later protocol version has added (:class:`protocol.wire.versions.Since`) are left off
 the end of the array while they have their defaults. So a value that uses nothing new has the same
@@ -59,24 +60,24 @@ def shape(kind: Any) -> tuple[tuple[str, Any], ...]:
 
 @cache
 def added(kind: Any) -> dict[str, tuple[int, Any]]:
-    """Return the protocol version and the default of each field of a class that is marked with
-    ``Since``, by the field's name."""
+    """Return the fields of a class that later protocol versions have added, which are marked with
+    ``Since``. The result maps each field's name to its version and its default."""
     hints = get_type_hints(kind, include_extras=True)
     names = [name for name, _ in shape(kind)]
-    found = {
+    added_in = {
         name: mark.version
         for name in names
         for mark in getattr(hints[name], "__metadata__", ())
         if isinstance(mark, Since)
     }
-    if not found:
+    if not added_in:
         return {}
     assert attrs.has(kind), f"make {kind.__name__} an attrs class, which has the same bytes"
-    order = [found.get(name, 0) for name in names]
+    order = [added_in.get(name, 0) for name in names]
     assert order == sorted(order), f"the new fields of {kind.__name__} must be its last"
-    defaults = {name: attrs.fields_dict(kind)[name].default for name in found}
+    defaults = {name: attrs.fields_dict(kind)[name].default for name in added_in}
     assert attrs.NOTHING not in defaults.values(), f"new fields of {kind.__name__} need defaults"
-    return {name: (version, defaults[name]) for name, version in found.items()}
+    return {name: (version, defaults[name]) for name, version in added_in.items()}
 
 
 @cache
@@ -114,8 +115,8 @@ def _is_repeated(arguments: tuple[Any, ...]) -> bool:
 
 
 def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
-    """Return a type as text, down to its last field. Two programs can read each other's bytes only
-    if this text is the same in both."""
+    """Return a text that describes a type, with the names and types of all its nested fields. Two
+    programs can read each other's encodings of the type only if they get the same text."""
     done = {} if done is None else done
     if _is_class(kind):
         if kind not in done:
@@ -136,7 +137,8 @@ def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
 
 
 def encoder(kind: Any) -> Encode | None:
-    """Return a function that prepares a value for cbor2, or None if cbor2 encodes it as it is."""
+    """Return a function that converts a value of the type ``kind`` to the plain lists and scalars
+    that cbor2 can encode, or None if such values need no conversion."""
     if attrs.has(kind):
         return _class_encoder(kind)
     if _is_named_tuple(kind):
@@ -232,8 +234,8 @@ def array(value: Any, count: int | None, expected: str) -> list[Any]:
 
 
 class _Tags(dict[int, Any]):
-    """The decoders of the allowed CBOR tags. All other tags are rejected, because some refer to an
-    earlier value, so that a few bytes could stand for a tree of any size."""
+    """The decoders of the allowed CBOR tags. All other tags are rejected. Some of them refer to an
+    earlier value, so that an attacker's few bytes could expand to a tree of any size."""
 
     def __missing__(self, tag: int) -> Any:
         raise CodecError(f"the tag {tag} is not allowed")
@@ -258,14 +260,16 @@ def loads(data: bytes) -> Any:
 
 @lru_cache(maxsize=4096)
 def _interned(text: str) -> str:
-    """Return the first object that had this text, if that was used recently."""
+    """Return an equal string that was recently passed to this function, if there is one, so that
+    equal strings share their memory."""
     return text
 
 
 def decoder(kind: Any, interns: bool = False) -> Decode:
-    """Return a function that inverts the one from :func:`encoder`. That function raises
-    :class:`CodecError`, or a class's own error. With ``interns``, equal texts become one object,
-    because every database repeats the ids and hosts of its members."""
+    """Return a function that converts decoded CBOR back to a value of the type ``kind``. That
+    function raises :class:`CodecError`, or the error of a class's constructor. With ``interns``,
+    equal strings share one object, which saves memory because every database's record repeats the
+    ids and hosts of its members."""
     if _is_class(kind):
         return _class_decoder(kind, interns)
     origin = get_origin(kind)
@@ -297,8 +301,8 @@ def decoder(kind: Any, interns: bool = False) -> Decode:
 
 @cache
 def _class_decoder(kind: Any, interns: bool) -> Decode:
-    """Compile a class's decoder to one expression, as is done for encoding. A loop over the fields
-    would take half as long again, for every message."""
+    """Return the decoder of a class, which is compiled to a single expression. A loop over the
+    fields would take half as long again, for every message."""
     scope: dict[str, Any] = {"kind": kind, "array": array, "fail": _fail, "intern": _interned}
     parts: list[str] = []
     for i, (_, hint) in enumerate(shape(kind)):

@@ -19,17 +19,19 @@ NEWEST: Final = 5
 """The newest protocol version that this release speaks. The first change of a format after a
 release raises it by one."""
 STORED_ONLY: Final = 2
-"""The version of Torpor 0.3.0. The next version reads all that it has stored, but has other
-messages, so all nodes must be stopped for that upgrade."""
+"""The protocol version of Torpor 0.3.0. The next version can read all that it has stored, but not
+its messages, so all nodes must be stopped for the upgrade from it."""
 EXPORT_ONLY: Final = 1
-"""The version of Torpor 0.2.0, whose replicas store rows instead of pages. No later release reads
-them, so no sequence of upgrades leads away from this version."""
+"""The protocol version of Torpor 0.2.0, whose replicas store rows instead of pages. No later
+release can read those, so such a cluster cannot be upgraded. Its databases have to be exported and
+imported."""
 
 
 @frozen
 class Since:
-    """Marks a field that this protocol version has added: ``Annotated[int, Since(3)]``. Such a
-    field comes after all older ones. Its default must mean what its absence meant."""
+    """Marks a field that was added in the given protocol version: ``Annotated[int, Since(3)]``.
+    Such a field comes after all older ones. It gets its default when an older value is decoded, so
+    the default must mean the behaviour of the older versions."""
 
     version: int
 
@@ -53,18 +55,18 @@ class Versions(NamedTuple):
 
     @property
     def written(self) -> int:
-        """The protocol version of what the node sends and stores."""
+        """The protocol version in whose formats the node sends messages and stores rows."""
         return self.active or self.oldest
 
 
 UNKNOWN: Final = Versions()
-"""The versions of a node that has announced nothing, or has just begun."""
+"""The placeholder for the versions of a node that has not announced any, or has not booted yet."""
 
 
 @frozen
 class ClusterVersion:
-    """The row in which a store keeps its prepared and active versions. Like :class:`Versions`, this
-    class never changes."""
+    """The row in which a store keeps the ``prepared`` and ``active`` protocol versions of
+    :class:`Versions`. Every release must be able to read it, so this class never changes."""
 
     prepared: int
     active: int
@@ -73,9 +75,10 @@ class ClusterVersion:
 
 
 def mismatch(node: Versions, cluster: Versions) -> str:
-    """Return one line that says why ``node`` cannot be in a cluster with a node that announces
-    ``cluster``, or "" if it can. A member may stay while nobody uses what it cannot read. A new
-    node must also be able to read what the cluster is about to use."""
+    """Return one line that says why a node with the versions ``node`` cannot be in a cluster with a
+    node that announces ``cluster``, or "" if it can. A node that is already in the cluster only has
+    to speak the active version. A new node must also speak the version that the cluster has
+    prepared."""
     if not cluster.active:
         return ""
     needed = cluster.active if node.active else cluster.prepared
@@ -98,8 +101,8 @@ def directory_mismatch(node: Versions, stored: ClusterVersion) -> str:
 
 
 def upgrades_offline(node: Versions, version: int) -> bool:
-    """Return whether ``node`` can take over a data directory of this protocol version, although it
-    cannot run beside nodes that use the version."""
+    """Return whether the release of ``node`` can use a data directory of this protocol version only
+    after all nodes have been stopped: it reads that version's rows, but not its messages."""
     return version == STORED_ONLY == node.oldest - 1
 
 

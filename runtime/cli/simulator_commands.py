@@ -1,7 +1,8 @@
-"""What the simulator does for ``torpor``: ``plan``, and the timeline of ``inspect --html``.
+"""The commands that the simulator implements: ``torpor plan``, and the timeline of ``torpor inspect
+--html``.
 
-The runtime never imports the simulator. So this process becomes ``python -m sim``.
-"""
+The runtime never imports the simulator. So these commands replace their process with ``python -m
+sim``."""
 
 from __future__ import annotations
 
@@ -17,7 +18,7 @@ from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Failed
 
 
-def _hand_over(*arguments: str) -> NoReturn:
+def _exec_simulator(*arguments: str) -> NoReturn:
     # Without -P, a folder called "sim" in the current directory would be run.
     os.execv(sys.executable, [sys.executable, "-P", "-m", "sim", *arguments])  # noqa: S606
 
@@ -26,16 +27,18 @@ def _hand_over(*arguments: str) -> NoReturn:
 @click.argument("options", nargs=-1, type=click.UNPROCESSED)
 @pass_admin
 def plan(admin: Admin, options: tuple[str, ...]) -> None:
-    """Find out what machines a load needs."""
-    _hand_over("plan", *options, *(["--json"] if admin.as_json else []))
+    """Estimate which machines a given load needs."""
+    _exec_simulator("plan", *options, *(["--json"] if admin.as_json else []))
 
 
 def timeline(admin: Admin, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
     """Replace this process with the simulator, which writes a timeline to ``html``. A recording
     identifies nodes only by peer id, so their names are fetched from a node if one is reachable."""
-    places = map(str, recordings or [admin.require_node("inspect --html")])
+    recording_paths = map(str, recordings or [admin.require_node("inspect --html")])
     names: list[str] = []
     with suppress(Failed):
         for node in admin.request("nodes"):
             names += ["--name", node["peer"], node["name"]]
-    _hand_over("timeline", f"--html={html}", f"--database={database}", *names, "--", *places)
+    _exec_simulator(
+        "timeline", f"--html={html}", f"--database={database}", *names, "--", *recording_paths
+    )

@@ -31,9 +31,9 @@ from torpor.cli.resolver import HOME, Options
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    help=f"Where the data stays. Default: {HOME}",
+    help=f"The directory that keeps the data. Default: {HOME}",
 )
-@click.option("--fresh", is_flag=True, help="Begin without data, and delete it at the end.")
+@click.option("--fresh", is_flag=True, help="Use a temporary directory, and delete it on exit.")
 @click.option(
     "--listen",
     metavar="HOST:PORT",
@@ -43,13 +43,14 @@ from torpor.cli.resolver import HOME, Options
 def up(
     admin: Admin, nodes: int | None, directory: Path | None, listen: str | None, *, fresh: bool
 ) -> None:
-    """Run Torpor on this machine until Ctrl-C. The data stays for the next time.
+    """Run Torpor on this machine until Ctrl-C. The data is kept for the next run.
 
-    It makes a key and prints it. To choose the key of this run yourself, set TORPOR_KEY. With
-    --json it prints one line when it serves, which has the url, the key and the app."""
+    The command creates an API key and prints it. To choose the key of this run yourself, set
+    TORPOR_KEY. With --json it prints one line once it serves, which has the url, the key and the
+    app."""
     require_linux()
-    # This import is late, because the event loop takes time to load and the other commands do not
-    # need it.
+    # These imports are deferred, because the event loop takes time to load and the other commands
+    # do not need it.
     from runtime.cli import up
     from runtime.cli.spawned.node import NodeDidNotStart
 
@@ -58,19 +59,19 @@ def up(
     key = admin.options.given_key() or os.environ.pop("TORPOR_KEY", "")
     if not re.fullmatch(r"[A-Za-z0-9_+/=-]*", key):
         raise click.UsageError("the key may have only letters, digits, and any of _-+/=")
-    wanted = up.Options(nodes, listen, key, as_json=admin.as_json)
+    run_options = up.Options(nodes, listen, key, as_json=admin.as_json)
     try:
-        up.run(None if fresh else (directory or HOME).absolute(), wanted, echo)
+        up.run(None if fresh else (directory or HOME).absolute(), run_options, echo)
     except NodeDidNotStart as error:
         raise click.ClickException(str(error)) from None
 
 
-_settings = click.option(
+_set_option = click.option(
     "--set", "changes", multiple=True, metavar="SECTION.KEY=VALUE", help="Change one setting."
 )
 
 
-def _of_new_node(command: Any) -> Any:
+def _new_node_options(command: Any) -> Any:
     """Add the options that ``init`` and ``join`` share."""
     address = click.option(
         "--address",
@@ -85,12 +86,12 @@ def _of_new_node(command: Any) -> Any:
         metavar="HOST",
         help="A further name or address that clients use, for the gateway's certificate.",
     )
-    no_start = click.option("--no-start", is_flag=True, help="Do not run the node.")
-    return address(names(no_start(_settings(command))))
+    no_start = click.option("--no-start", is_flag=True, help="Set the node up, but do not run it.")
+    return address(names(no_start(_set_option(command))))
 
 
 @click.command()
-@_of_new_node
+@_new_node_options
 @click.option(
     "--bucket",
     metavar="URL",
@@ -106,12 +107,12 @@ def _of_new_node(command: Any) -> Any:
     "--from",
     "source",
     metavar="URL",
-    help="Restore the cluster that had this bucket. Append its id if there are several.",
+    help="Restore a cluster from this bucket. If it has several clusters, append the id of one.",
 )
 @click.option(
     "--at",
     metavar="TIME",
-    help="Restore the rows of this time: 10m ago, or 2026-01-31T12:00:00Z. Default: the newest.",
+    help="Restore the state at this time: 10m ago, or 2026-01-31T12:00:00Z. Default: the newest.",
 )
 @click.option(
     "--partial",
@@ -142,7 +143,7 @@ def init(token: str, peers: Sequence[str], **options: Any) -> None:
     give --bucket or --no-backup. With your own settings in --config FILE, the node is not
     started."""
     require_linux()
-    # This import is late, so that the other commands do not wait for it.
+    # This import is deferred, so that the other commands do not wait for it.
     from runtime.node import setup
 
     names = "bucket", "secret_file", "no_backup", "source", "at", "partial"
@@ -154,14 +155,14 @@ def init(token: str, peers: Sequence[str], **options: Any) -> None:
     if backup.bucket and backup.no_backup:
         raise click.UsageError("give --bucket or --no-backup, not both")
 
-    def do(config: Path | None, changes: Sequence[str]) -> str:
+    def prepare(config: Path | None, changes: Sequence[str]) -> str:
         starts = not (config or options["no_start"])
         with progress("Restoring" if backup.source else "Founding", unit="items") as advance:
             return setup.init(
                 config, changes, backup, advance, starts=starts, preshared=token, peers=peers
             )
 
-    _set_up(do, [] if token else ["--invite"], **options)
+    _set_up(prepare, [] if token else ["--invite"], **options)
 
 
 @click.command()
@@ -173,7 +174,7 @@ def init(token: str, peers: Sequence[str], **options: Any) -> None:
     help="The join token from `torpor init` or `torpor node token`, or the one that you gave to "
     "`torpor init`. Or set TORPOR_JOIN_TOKEN.",
 )
-@_of_new_node
+@_new_node_options
 def join(node_url: str, token: str, **options: Any) -> None:
     """Add this machine to the cluster of the node at URL, and run its node. Later, `torpor start`
     starts the node again, and so does this command, which then needs no token.
@@ -186,7 +187,7 @@ def join(node_url: str, token: str, **options: Any) -> None:
 
 
 def _set_up(
-    do: Callable[[Path | None, Sequence[str]], str],
+    prepare: Callable[[Path | None, Sequence[str]], str],
     arguments: Sequence[str],
     changes: Sequence[str],
     address: str | None,
@@ -194,7 +195,9 @@ def _set_up(
     *,
     no_start: bool,
 ) -> None:
-    """Call ``do`` with the file and the changes. Then run the node, with these ``arguments``."""
+    """Set up a new node for ``init`` or ``join``: call ``prepare`` with the ``--config`` file and
+    the changed settings, and print its result. Then replace this process with the node, which gets
+    ``arguments``. With ``--config`` or ``--no-start``, only print how to start it."""
     from runtime.node.command import WILL_NOT_START, refuse
     from runtime.node.store import user_name
 
@@ -203,13 +206,13 @@ def _set_up(
         options.append(f"node.advertise_host={address}")
     if names:
         options.append(f"gateway.tls_names={json.dumps(names)}")
-    config, changes = _chosen([*options, *changes])
+    config, changes = _config_and_changes([*options, *changes])
     if config is not None and options:
         raise click.UsageError(
             "with --config, write node.advertise_host and gateway.tls_names into that file"
         )
     try:
-        echo(do(config, changes), nl=False)
+        echo(prepare(config, changes), nl=False)
     except WILL_NOT_START as error:
         sys.exit(refuse(error))
     if config is None and not no_start:
@@ -221,7 +224,8 @@ def _set_up(
 
 
 def _start_command(config: Path | None, changes: Sequence[str]) -> str:
-    """Return the command that starts the node which was set up with this file and these changes."""
+    """Return the ``torpor start`` command line for a node that was set up with this ``--config``
+    file and these ``--set`` changes."""
     command = ["torpor", "start"]
     if config:
         command += ["--config", str(config)]
@@ -232,7 +236,7 @@ def _start_command(config: Path | None, changes: Sequence[str]) -> str:
 
 
 @click.command()
-@_settings
+@_set_option
 @click.option("--check", is_flag=True, help="Only check the settings, and exit.")
 def start(changes: Sequence[str], *, check: bool) -> None:
     """Run the node of this machine until Ctrl-C or SIGTERM.
@@ -240,12 +244,12 @@ def start(changes: Sequence[str], *, check: bool) -> None:
     It has the settings that `torpor init` or `torpor join` saved in its data directory, except for
     those that --config or --set changes."""
     arguments = ["--check"] if check else []
-    _become_node(*_chosen(changes), *arguments)
+    _become_node(*_config_and_changes(changes), *arguments)
 
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
-    """Replace this process with the node, so that the node gets the signals of whoever has started
-    the command."""
+    """Replace this process with the node, so that signals sent to the command reach the node
+    directly."""
     # The node's processes have no use for the token, so they should not inherit it.
     os.environ.pop("TORPOR_JOIN_TOKEN", None)
     # With -P, Python loads no code from the working directory.
@@ -256,9 +260,10 @@ def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -
     os.execv(sys.executable, command)  # noqa: S606
 
 
-def _chosen(changes: Sequence[str]) -> tuple[Path | None, list[str]]:
-    """Return the file of ``--config``, and the changed settings together with the data directory
-    that ``--data-dir`` or the environment names."""
+def _config_and_changes(changes: Sequence[str]) -> tuple[Path | None, list[str]]:
+    """Return the path given with ``--config``, and the settings to change in the syntax of
+    ``--set``. Those are ``changes``, preceded by the data directory if ``--data-dir`` or
+    ``TORPOR_DATA_DIR`` names one."""
     options: Options = click.get_current_context().obj.options
     data_dir = options.data_dir or os.environ.get("TORPOR_DATA_DIR")
     in_directory = [f"node.data_dir={data_dir}"] if data_dir else []

@@ -1,7 +1,7 @@
-"""``torpor up``: nodes on this machine that keep their data.
+"""``torpor up``: runs one or more nodes on this machine, and keeps their data between runs.
 
-The first start makes a directory with the settings, the ports and the API key. Later ones use them
-again. So addresses and the key stay, and the settings can be changed there:
+The first start makes a directory with the settings, the ports and the API key. Later starts reuse
+them, so the addresses and the key stay the same. The user may edit the settings there:
 
     key       the API key; nobody else may read it
     node1/    node.yaml, node.log and data/; with three nodes also node2/ and node3/
@@ -46,25 +46,32 @@ from runtime.node.network.identity import DIRECTORY, SECRET
 from torpor.cli.rpc import Rejected, Unreachable
 
 APP: Final = "app"
-"""The application of the key. ``torpor key create`` makes keys for others."""
+"""The application to which the generated API key belongs. ``torpor key create`` makes keys for
+other applications."""
 GATEWAY: Final = 8080
 METRICS: Final = 8081
-"""The ports of the first node, if nobody else has them."""
-_COPIES_PER_CORE: Final = 20
+"""The first node uses :data:`GATEWAY` for its gateway and this port for its metrics, each only if
+it is free."""
+_REPLICAS_PER_CORE: Final = 20
 _PORTS: Final = 130
-"""The size of both port ranges of each node. The node itself takes up to three from each."""
+"""The number of ports in each of a node's two ranges, for HTTP and for Raft. The node itself takes
+up to three from each, and the rest are for its databases."""
 
 
 @frozen
 class Options:
-    """What the user has chosen for one run. Only the number of nodes is stored."""
+    """The options of one run of ``torpor up``. Only the number of nodes carries over to later
+    runs."""
 
     nodes: int | None = None
-    """With None, the directory keeps the number that it has, and a new one gets one node."""
+    """The number of nodes. With None, an existing directory keeps its number, and a new directory
+    gets one node."""
     listen: str | None = None
-    """``host:port`` of the first node's gateway, in place of that in its settings."""
+    """``host:port`` for the first node's gateway, which overrides the address in that node's
+    settings."""
     key: str = field(default="", repr=False)
-    """A key that the nodes accept besides the directory's own."""
+    """An API key that the nodes accept in this run, in addition to the one that is stored in the
+    directory."""
     as_json: bool = False
 
 
@@ -76,7 +83,7 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
 
     async def serve() -> None:
         try:
-            await _serve(place, options, say, stays=directory is not None)
+            await _serve(place, options, say, keeps_data=directory is not None)
         except NodeDidNotStart as error:
             failed.append(error)
         except (OSError, SettingsError, store.StoreUnusable, Rejected, Unreachable) as error:
@@ -92,37 +99,41 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
 
 
 def _check_owner(directory: Path) -> None:
-    """Check each directory that gets a key, settings or a log before its node starts."""
+    """Check who owns ``directory`` and the directories of its nodes. This is done before the nodes
+    start, because the key, the settings and the logs are written there first."""
     store.check_owner(directory)
     for place in directory.glob("node[1-9]"):
         store.check_owner(place)
         store.check_owner(place / "data")
 
 
-def _count(directory: Path, wanted: int | None) -> int:
-    there = max((int(place.name[-1]) for place in directory.glob("node[1-9]")), default=0)
-    if there and wanted not in (None, there):
-        raise NodeDidNotStart(f"{directory} has {there} nodes, not {wanted}: name another --dir")
-    return there or wanted or 1
+def _node_count(directory: Path, wanted: int | None) -> int:
+    """Return the number of nodes to run. Raises :class:`NodeDidNotStart` if ``wanted`` differs from
+    the number that the directory already has."""
+    existing = max((int(place.name[-1]) for place in directory.glob("node[1-9]")), default=0)
+    if existing and wanted not in (None, existing):
+        raise NodeDidNotStart(f"{directory} has {existing} nodes, not {wanted}: name another --dir")
+    return existing or wanted or 1
 
 
 async def _serve(
-    directory: Path, options: Options, say: Callable[[str], None], *, stays: bool
+    directory: Path, options: Options, say: Callable[[str], None], *, keeps_data: bool
 ) -> None:
     _check_owner(directory)
-    count = _count(directory, options.nodes)
-    # The last node comes first, so that an interrupted start leaves the right count.
+    count = _node_count(directory, options.nodes)
+    # Create the last node's directory first, because the highest number gives the count of nodes
+    # after an interrupted start.
     for number in range(count, 0, -1):
         make_directory(directory / f"node{number}", 0o700)
-    key = _key(directory)
+    key = _api_key(directory)
     async with AsyncExitStack() as stack:
         nodes: list[SpawnedNode] = []
         restarts: dict[Path, str] = {}
-        for number, block in enumerate(_blocks(directory, count, options.listen), 1):
+        for number, block in enumerate(_new_port_blocks(directory, count, options.listen), 1):
             place = directory / f"node{number}"
             if block is not None:
-                _write(place, block, key, nodes, count)
-            _check_place(place)
+                _write_node_settings(place, block, key, nodes, count)
+            _check_data_dir(place)
             founds = not nodes and _needs_founding(place / "data")
             arguments = [f"--set={change}" for change in _changes(place, options, first=not nodes)]
             config = str(place / "node.yaml")
@@ -137,13 +148,14 @@ async def _serve(
             facts = {"url": access["url"], "key": key, "app": APP, "directory": str(directory)}
             say(json.dumps(facts))
         else:
-            _greet(directory, len(nodes), access, key, say, stays=stays)
+            _print_access(directory, len(nodes), access, key, say, keeps_data=keeps_data)
         await _until_all_ended(nodes, restarts, say)
 
 
 def _needs_founding(data_dir: Path) -> bool:
-    """Return whether the first node is new, or its founding was interrupted. A node that has lost
-    its store must not found its cluster again."""
+    """Return whether the node in ``data_dir`` has to found the cluster, because it is new or its
+    founding was interrupted. The result is false for a node that has lost its store, which must not
+    found its cluster again."""
     if not (data_dir / DIRECTORY / SECRET).exists():
         return True
     # The node reports these errors itself when it starts.
@@ -168,8 +180,8 @@ async def _until_all_ended(
     nodes: list[SpawnedNode], restarts: dict[Path, str], say: Callable[[str], None]
 ) -> None:
     """Report each node that exits, and raise :class:`NodeDidNotStart` after the last. The others
-    keep running, because a user who kills a node wants to see a failover. ``restarts`` has, for
-    each node's directory, the command that starts it with the address and the key of this run."""
+    keep running, because a user who kills a node wants to see a failover. ``restarts`` maps each
+    node's directory to the command that starts the node again."""
     while True:
         node = nodes.pop(await first_ended(nodes))
         place = node.data.parent
@@ -181,86 +193,91 @@ async def _until_all_ended(
         say(f"To bring it back: {restarts[place]}")
 
 
-def _check_place(place: Path) -> None:
+def _check_data_dir(place: Path) -> None:
     """Raise :class:`NodeDidNotStart` if a node's settings name a data directory other than its own.
     The settings in a copied directory would still lead to the original's data."""
-    named = load(place / "node.yaml").node.data_dir
-    if named.resolve() != (place / "data").resolve():
+    configured = load(place / "node.yaml").node.data_dir
+    if configured.resolve() != (place / "data").resolve():
         raise NodeDidNotStart(
-            f"{place / 'node.yaml'} names {named}, not {place / 'data'}: if the directory was "
+            f"{place / 'node.yaml'} names {configured}, not {place / 'data'}: if the directory was "
             "moved or copied, change the paths in each node.yaml"
         )
 
 
-def _key(directory: Path) -> str:
+def _api_key(directory: Path) -> str:
     """Return the API key, and create it at the first start. The result is empty if the key's file
     was deleted later."""
-    place = directory / "key"
-    key = place.read_text("ascii").strip() if place.exists() else ""
+    key_file = directory / "key"
+    key = key_file.read_text("ascii").strip() if key_file.exists() else ""
     if not key and not (directory / "node1" / "node.yaml").exists():
         key, _digest = new_key()
-        write_atomic(place, f"{key}\n".encode(), private=True)
+        write_atomic(key_file, f"{key}\n".encode(), private=True)
     return key
 
 
-def _blocks(directory: Path, count: int, listen: str | None) -> Sequence[PortBlock | None]:
-    """Return the ports for each node, or None for one that has its settings already. The port of
-    the address ``listen`` is left for the gateway."""
+def _new_port_blocks(directory: Path, count: int, listen: str | None) -> Sequence[PortBlock | None]:
+    """Return new port ranges for each node, or None for a node that already has its settings file.
+    No range contains the port of the address ``listen``, which the gateway needs."""
     port = (listen or "").rpartition(":")[2]
     reserved = int(port) if port.isdecimal() else 0  # The node reports a malformed address.
-    places = [directory / f"node{number}" / "node.yaml" for number in range(1, count + 1)]
-    missing = sum(not place.exists() for place in places)
+    settings_files = [directory / f"node{number}" / "node.yaml" for number in range(1, count + 1)]
+    missing = sum(not place.exists() for place in settings_files)
     new = iter(port_blocks(missing, _PORTS, _PORTS, reserved=reserved))
-    return [None if place.exists() else next(new) for place in places]
+    return [None if place.exists() else next(new) for place in settings_files]
 
 
-def _write(
+def _write_node_settings(
     place: Path, block: PortBlock, key: str, nodes: Sequence[SpawnedNode], count: int
 ) -> None:
-    """Write the settings of a new node. It joins the first of ``nodes``, or founds the cluster if
-    there are none."""
-    peers, last = block.http
-    gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peers + 1
-    metrics = METRICS if not nodes and can_bind("127.0.0.1", METRICS) else peers + 2
-    rest = PortBlock((peers + 3, last), block.raft)
-    its: dict[str, dict[str, Any]] = sections(
-        place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=rest
+    """Write ``node.yaml`` for a new node. The node will join the first of ``nodes``, which are
+    already running, or found the cluster if there are none. ``count`` is the final number of
+    nodes."""
+    peer_port, last = block.http
+    gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peer_port + 1
+    metrics = METRICS if not nodes and can_bind("127.0.0.1", METRICS) else peer_port + 2
+    database_ports = PortBlock((peer_port + 3, last), block.raft)
+    settings: dict[str, dict[str, Any]] = sections(
+        place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=database_ports
     )
-    its["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peers}"]
-    its["gateway"]["listen"] = f"127.0.0.1:{gateway}"
-    its["metrics"]["listen"] = f"127.0.0.1:{metrics}"
-    its["database"]["replication_factor"] = max(
+    settings["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peer_port}"]
+    settings["gateway"]["listen"] = f"127.0.0.1:{gateway}"
+    settings["metrics"]["listen"] = f"127.0.0.1:{metrics}"
+    settings["database"]["replication_factor"] = max(
         replicas for replicas in REPLICA_COUNTS if replicas <= count
     )
-    its["database"]["max_databases"] = _awake(count)
+    settings["database"]["max_databases"] = _max_awake_databases(count)
     if nodes:
-        join(its, nodes[0])
-    write_settings(place / "node.yaml", its)
+        join(settings, nodes[0])
+    write_settings(place / "node.yaml", settings)
 
 
-def _awake(nodes: int) -> int:
-    """How many databases may be awake. All their replicas share this machine's CPU, and each
-    takes some of it even when nobody uses it."""
-    return min(100, max(8, _COPIES_PER_CORE * cores.usable() // nodes))
+def _max_awake_databases(nodes: int) -> int:
+    """Return how many databases may be awake at once with this number of nodes. The limit depends
+    on the CPU cores, because all replicas run on this machine, and even an idle replica uses some
+    CPU."""
+    return min(100, max(8, _REPLICAS_PER_CORE * cores.usable() // nodes))
 
 
-def _greet(
+def _print_access(
     directory: Path,
     count: int,
     access: dict[str, str],
     key: str,
     say: Callable[[str], None],
     *,
-    stays: bool,
+    keeps_data: bool,
 ) -> None:
-    """``access`` is the first node's response to the operation ``gateway``."""
-    many = "One node runs" if count == 1 else f"{count} nodes run"
-    say(f"{many}. The data is in {directory}{'' if stays else ', until this ends'}.")
+    """Print where the data is, and how to reach the cluster. ``access`` is the first node's
+    response to the operation ``gateway``, and has the gateway's URL and an operator key.
+    ``keeps_data`` is false for a temporary directory."""
+    nodes_run = "One node runs" if count == 1 else f"{count} nodes run"
+    deletion = "" if keeps_data else ", and is deleted on exit"
+    say(f"{nodes_run}. The data is in {directory}{deletion}.")
     url = access["url"]
     say("\nFor programs, and for `torpor sql` in another terminal:")
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
     say(f"Browse your databases:         {url}/console/#key={access['key']}")
-    afterwards = " The next `torpor up` goes on with the same data." if stays else ""
+    afterwards = " The next `torpor up` continues with the same data." if keeps_data else ""
     say(f"Ctrl-C ends it.{afterwards}")

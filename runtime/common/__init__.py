@@ -3,7 +3,7 @@
 Nothing here imports the code of one of those processes. A folder imports only folders that are
 listed after it.
 
-- ``tasks/`` has the messages between a node and the sandboxes that scan many databases.
+- ``tasks/`` has the messages between a node and the sandboxes that run one task on many databases.
 - ``sql/`` has the requests and outcomes that the processes exchange, and analyses SQL text.
 - ``channel/`` has the messages between a node and its gateway workers.
 - ``pages/`` reads the files of rqlited, in which a tenant's database is stored as pages.

@@ -1,14 +1,19 @@
-// One query on many databases of an application, which wakes none of them.
+// The page "Query all": runs one query on many databases of an application, without waking them.
 import { admin, useLoad, viewer } from "./api.js";
 import { Result, visible } from "./grid.js";
 import { combined } from "./sql.js";
 import { Button, count, counted, Empty, Failure, Field, Icon, Notice, Page } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
 
-const MOST_ROWS = 100_000; // What a tab can hold. The command line has no limit.
-const NAMED = 20;
+// The limit protects the memory of the browser tab. The command line has no such limit.
+const MOST_ROWS = 100_000;
+const NAMED = 20; // The maximum number of failed databases that the page lists.
 
-/** Follows the cursor to its end. Resolves to {columns, rows, failures, total}, and reports {read, total} after each page. */
+/**
+ * Runs a query on all matching databases, fetching every page of results. Resolves to {columns,
+ * rows, failures, total}. After each page it calls `progress` with {read, total}, which count
+ * databases.
+ */
 async function queryAll(given, signal, progress) {
   const results = [];
   let total = 0;

@@ -1,15 +1,25 @@
-// Requests to the gateway that served this page, with the viewer's own key.
+// Sends requests to the gateway that served this page, with the key of the viewer (the signed-in
+// user).
 import { parse, stringify, useEffect, useRef, useState } from "./vendor/core.js";
 
 const KEY = "torpor.key";
-const REST = 10; // A poll waits at least so many times as long as it took: the node has other work.
+// The pause after a poll is at least this many times as long as the poll took, up to a minute.
+// So slow polls leave the node time for its other work.
+const REST = 10;
 
-/** The response of `whoami`, and what follows from it. It only hides controls: the gateway decides. */
+/**
+ * The signed-in user: the response of `whoami`, plus the flags `operator`, `admin` and `manages`
+ * (an admin or operator API key for all databases). The console uses the flags only to hide
+ * controls. The gateway enforces the permissions.
+ */
 export const viewer = {};
 
 export const signedIn = () => sessionStorage.getItem(KEY) !== null;
 
-/** The key stays in this tab. It is in no cookie, so no other site can make a browser send it. */
+/**
+ * Checks the key with the gateway, fills in `viewer`, and stores the key for this tab only. The key
+ * is never put in a cookie, so no other site can make the browser send it.
+ */
 export async function signIn(key = sessionStorage.getItem(KEY)) {
   if (!/^[!-~]+$/.test(key)) throw new Error("This is neither an API key nor a token.");
   const who = await request("admin/whoami", { key });
@@ -20,13 +30,21 @@ export async function signIn(key = sessionStorage.getItem(KEY)) {
   sessionStorage.setItem(KEY, key);
 }
 
-/** Reloads, so that no row and no draft stays in memory. */
+/**
+ * Forgets the key and reloads the page, so that no rows or SQL drafts remain in memory. The sign-in
+ * form then shows `reason`.
+ */
 export function signOut(reason = "") {
   sessionStorage.clear();
   if (reason) sessionStorage.setItem("torpor.reason", reason);
   location.reload();
 }
 
+/**
+ * Sends a request to `/v1/<path>`, and resolves to the decoded response. It rejects with an Error
+ * whose `type` is the problem's type, and whose `unknown` is true if the request may have taken
+ * effect.
+ */
 async function request(path, { key, query, body, app, headers, signal, decode = JSON.parse }) {
   const given = Object.entries(query ?? {}).filter(([, value]) => (value ?? "") !== "");
   let response, text;
@@ -53,28 +71,37 @@ async function request(path, { key, query, body, app, headers, signal, decode = 
   throw Object.assign(new Error(problem.detail), { type: problem.type?.match(/[\w-]*$/)[0], unknown: problem.may_have_committed });
 }
 
-/** The management API. */
+/** Sends requests to the management API, under /v1/admin/. */
 export const admin = {
   get: (path, query, signal) => request(`admin/${path}`, { query, signal }),
   post: (path, body) => request(`admin/${path}`, { body }),
   queryAll: (body, signal) => request("admin/database/query-all", { body, signal, decode: parse }),
 };
 
-/** The endpoints of one database. `at`: a point in its history, which `read` and `run` then see. */
+/**
+ * Returns an object whose methods call the endpoints of one database. If `at` names a point in the
+ * database's history, `read` and `run` see that earlier state.
+ */
 export function database(app, name, at) {
-  // Numbers keep their digits and their type. No migration is applied first, so the data that fails one can be fixed.
+  // With this header, no pending migration is applied first, so the viewer can fix the data on
+  // which one fails. Responses are decoded with `parse`, which keeps the digits and the type of
+  // each number.
   const headers = { "X-Torpor-Schema": "any" };
   const statement = (path, body, signal) =>
     request(`database/${path}`, { app, headers, signal, decode: parse, body: { database: name, at, format: "rows", ...body } });
 
-  /** Wakes nothing. An error with `wake` offers to do so. */
+  /**
+   * Runs a query without waking the database. If the database cannot be read while it hibernates,
+   * the error has a function `wake`, so that the page can offer to wake it.
+   */
   async function read(sql, args, signal, tries = 3) {
     try {
       return await statement("query", { sql, args, wake: "never" }, signal);
     } catch (error) {
       if (error.type !== "hibernating") throw error;
       if (tries === 1) throw Object.assign(error, { wake: () => statement("query", { sql: "SELECT 1", wake: true }) });
-      await new Promise((resolve) => setTimeout(resolve, 250)); // a database is sealed a moment after it hibernates
+      // A database becomes readable only when it is sealed, a moment after it hibernates.
+      await new Promise((resolve) => setTimeout(resolve, 250));
       return read(sql, args, signal, tries - 1);
     }
   }
@@ -93,7 +120,10 @@ export function database(app, name, at) {
   };
 }
 
-/** All databases that the key opens. Only a key that manages gets more than their names. */
+/**
+ * Resolves to all databases that the viewer's key can access. Each has only {app, name}, unless
+ * `viewer.manages` is true.
+ */
 export async function allDatabases(signal, progress) {
   if (!viewer.manages) {
     const { databases } = await request("database/list", { signal });
@@ -102,7 +132,10 @@ export async function allDatabases(signal, progress) {
   return allPages("database/list", signal, progress);
 }
 
-/** The items of all pages of a listing of the management API. */
+/**
+ * Fetches all pages of a listing of the management API, and resolves to their items. Between pages,
+ * `progress` gets the items so far.
+ */
 export async function allPages(path, signal, progress) {
   let [found, cursor] = [[], ""];
   do {
@@ -114,9 +147,10 @@ export async function allPages(path, signal, progress) {
 }
 
 /**
- * Runs `load(signal, progress)` whenever `inputs` change, and then every `every` ms while the tab is visible.
- * Returns {data, error, loading, reload}. While `loading`, `data` is partial or that of the earlier inputs.
- * A poll that fails leaves its last `data` beside the `error`.
+ * A hook that runs `load(signal, progress)` whenever `inputs` change. If `every` is given, it
+ * repeats the load at that interval in ms while the tab is visible.
+ * Returns {data, error, loading, reload}. While `loading`, `data` is partial or belongs to the
+ * earlier inputs. After a failed poll, `data` keeps its last value and `error` is set.
  */
 export function useLoad(load, inputs, every = 0) {
   const [round, setRound] = useState(0);

@@ -1,4 +1,5 @@
-// All databases that the key opens, and the details of one. Both come from the directory, and wake nothing.
+// The page "Databases", which lists all databases that the key can access, and the page "Details"
+// of one database. Neither page wakes a database.
 import { admin, allDatabases, database, useLoad, viewer } from "./api.js";
 import { visible } from "./grid.js";
 import {
@@ -115,7 +116,8 @@ function Dropped({ onChange }) {
 }
 
 export function Details({ db, id }) {
-  // With its id, no button reaches a later database of the same name.
+  // Requests include the incarnation id, so that no button acts on a later database of the same
+  // name.
   const which = { app: db.app, name: db.name, incarnation: id };
   const found = useLoad(async (signal) => {
     const { items } = await admin.get("database/list", { app: db.app, prefix: db.name, limit: 1 }, signal);
@@ -132,7 +134,7 @@ export function Details({ db, id }) {
     verb: "Drop",
     danger: true,
     type: db.title,
-    body: html`<p>Its clients and tokens stop working. You can bring it back for as long as history is kept.</p>`,
+    body: html`<p>The database's clients and tokens stop working. You can bring it back for as long as history is kept.</p>`,
     submit: () => db.post("drop", { id }),
   }).then((done) => done && (go(link("databases")), toast(`${db.title} is dropped.`)));
   const decisions = (it.members || [])

@@ -81,12 +81,13 @@ function Outcome({ running, error, dry, preview, results, ms, asleep, file }) {
   const columns = (result?.columns ?? []).map((name, at) => ({ name, type: result.types[at] }));
   if (running) return html`<p class="pending" role="status">Running…</p>`;
   if (error) {
-    const later = +/^statement (\d+): /.exec(error.message)?.[1] > 1; // a script is not atomic
+    // A script is not atomic, so the statements before the one that failed have taken effect.
+    const later = +/^statement (\d+): /.exec(error.message)?.[1] > 1;
     const effect = dry ? "This was a dry run, so nothing was changed." : error.unknown ? "A write may have taken effect." : later && "The statements before it have run. Their writes stay, unless a transaction was open.";
     return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${effect && html`<p>${effect}</p>`}<//></div>`;
   }
   if (preview) return html`<${Preview} ...${preview} />`;
-  if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">With a selection, only that runs. A read does not wake the database.<//>`;
+  if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">If text is selected, only that text runs. A read does not wake the database.<//>`;
   const summary = [
     columns.length > 0 && counted(result.rows.length, "row"),
     "rows_affected" in result && `${counted(result.rows_affected.value, "row")} changed`,
@@ -103,19 +104,23 @@ function Outcome({ running, error, dry, preview, results, ms, asleep, file }) {
     <//>`;
 }
 
-/** The text is kept for this tab under the name `draft`. */
+/**
+ * Creates the CodeMirror editor in the element `host`, and returns {text, complete, destroy}. The
+ * editor's text is saved in sessionStorage under the key `draft`.
+ */
 function mount(cm, host, draft, run) {
   const { tags } = cm;
   const language = new cm.Compartment();
   const color = (name, ...tag) => ({ tag, color: `var(--${name})` });
   const view = new cm.EditorView({
-    // In a shadow root, CodeMirror needs no style element, which the page's policy forbids.
+    // The page's content security policy forbids style elements. In a shadow root, CodeMirror needs
+    // none.
     parent: host.attachShadow({ mode: "open" }),
     doc: sessionStorage.getItem(draft) ?? "",
     extensions: [
       cm.keymap.of([
         { key: "Mod-Enter", run: () => (run(text()), true) },
-        { key: "Tab", run: cm.acceptCompletion }, // otherwise it leaves the editor
+        { key: "Tab", run: cm.acceptCompletion }, // With no completion, Tab leaves the editor.
         ...cm.closeBracketsKeymap, ...cm.defaultKeymap, ...cm.historyKeymap,
       ]),
       language.of(cm.sql({ dialect: cm.SQLite })),
@@ -147,12 +152,13 @@ function mount(cm, host, draft, run) {
   });
   view.focus();
 
-  /** The selection, or else everything. */
+  /** Returns the selected text, or the whole text if nothing is selected. */
   function text() {
     const { from, to, empty } = view.state.selection.main;
     return empty ? view.state.doc.toString() : view.state.sliceDoc(from, to);
   }
 
+  /** Sets up completion for `names`, which maps each table to its [column, type] pairs. */
   function complete(names) {
     // CodeMirror puts quotes around a name without escaping those inside, so such names are not offered.
     const offered = (name) => /^[^"`'\]\\\p{C}]+$/u.test(name);

@@ -1,14 +1,21 @@
-// Rows in a grid, for a table and for the result of a statement; and one row in full.
+// The grid that shows the rows of a table or of a statement's result, and the dialog that shows one
+// row in full.
 import { cell, csv, literal, PREVIEW } from "./sql.js";
 import { Button, bytes, Copy, count, download, Failure, Icon, modal, usePage } from "./ui.js";
 import { html, useLayoutEffect, useRef, useState } from "./vendor/core.js";
 
-const SHOWN = 1 << 18; // The most bytes of one value that are laid out.
+const SHOWN = 1 << 18; // The row dialog shows at most this many bytes of one value.
 
-/** Rows of a page: fewer of a very wide table, whose cells would stall the browser. */
+/**
+ * Returns the number of rows on a page. A very wide table gets fewer rows, because too many cells
+ * would stall the browser.
+ */
 export const pageSize = (columns) => Math.max(5, Math.min(50, Math.floor(5000 / columns.length)));
 
-/** Replaces characters that are invisible, or that reorder their neighbours. `lines`: keeps line ends and tabs. */
+/**
+ * Returns the text with visible symbols in place of control characters, invisible characters, and
+ * characters that reorder their neighbours. With `lines`, line feeds and tabs are kept.
+ */
 export function visible(text, lines = false) {
   return text.replace(/[\0-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/g, (char) => {
     const code = char.charCodeAt(0);
@@ -17,6 +24,7 @@ export function visible(text, lines = false) {
   });
 }
 
+/** Returns the shortened form in which a grid shows a cell. */
 export function brief({ type, text, size, cut }) {
   if (type === "blob") return html`<small>${bytes(size)}</small> ${text.slice(0, 24)}${text.length > 24 && "…"}`;
   if (text === "") return html`<small>empty</small>`;
@@ -24,10 +32,12 @@ export function brief({ type, text, size, cut }) {
 }
 
 /**
- * One stop for Tab. The arrow keys move between cells, and Enter sorts by a heading or opens a row.
- * `columns`: {name, type, key, refers}. `rows`: arrays of cells. `follow(column, value)`: the address of a parent row.
- * `more(row, column, bytes)`: resolves to a longer cell for one that is cut.
- * `actions(row, close)`: buttons for a row that is open.
+ * A grid of rows, which is a single stop for the Tab key. The arrow keys move between cells, and
+ * Enter sorts by a heading or opens a row.
+ * `columns` are {name, type, key, refers}, and `rows` are arrays of cells (see sql.js).
+ * `follow(column, value)` returns the address of the row to which a foreign key refers.
+ * `more(row, column, bytes)` resolves to a longer version of a truncated cell.
+ * `actions(row, close)` returns the buttons for the dialog of an open row.
  */
 export function Grid({ label, columns, rows, offset, busy, sort, descending, onSort, follow, more, actions }) {
   const table = useRef();
@@ -96,7 +106,10 @@ export function Grid({ label, columns, rows, offset, busy, sort, descending, onS
     </div>`;
 }
 
-/** The rows of a response, page by page, below a toolbar that begins with the children. `file`: the name of its download. */
+/**
+ * Shows the rows of a response page by page, below a toolbar that begins with `children`. `file` is
+ * the name of the CSV download, without its extension.
+ */
 export function Result({ columns, rows: all, file, children }) {
   const [rows, pager, offset] = usePage(all, pageSize(columns));
   return html`
@@ -133,7 +146,7 @@ function Value({ column, first, chosen, follow, more }) {
       </dt>
       <dd>
         <pre class=${cell.type}>${text}${partial && "…"}</pre>
-        ${partial && html`<small>This is only its beginning.</small>`}
+        ${partial && html`<small>Only the beginning of this value is shown.</small>`}
         <${Failure} error=${error} />
       </dd>
     </div>`;

@@ -1,4 +1,5 @@
-// A database's history: its writes, its bookmarks, and the way back to any of them.
+// The page "History": lists a database's writes and bookmarks, and lets the viewer browse, fork or
+// restore the state at any of them.
 import { useLoad } from "./api.js";
 import { visible } from "./grid.js";
 import { Counts, inspect } from "./revert.js";
@@ -7,7 +8,10 @@ import { html, useEffect, useState } from "./vendor/core.js";
 
 const PAGE = 50;
 
-/** A point is {at}, or {before} the write at a position. */
+/**
+ * Describes a point in history in words. A point is either {at}, or {before}, which means just
+ * before the write at that position.
+ */
 const described = ({ at, before }) => (before ? `just before the write at ${before}` : at === "now" ? "now" : `at ${at}`);
 const resolved = async (db, point) => (await db.get("resolve", point)).position;
 
@@ -35,7 +39,8 @@ export function History({ db, id }) {
   }, [typed]);
   const log = useLoad((signal) => db.get("history", { ...filter, cursor: cursors.at(-1), limit: PAGE }, signal), [filter, cursors]);
   const marks = useLoad((signal) => db.get("bookmarks", {}, signal), []);
-  // Kept for the tab, so that one can check the tables and then still undo.
+  // The last restore is kept in sessionStorage, so that the viewer can check the tables on another
+  // page and still undo the restore afterwards.
   const stored = `torpor.restored.${id}`;
   const [restored, setRestored] = useState(() => JSON.parse(sessionStorage.getItem(stored)));
 
@@ -65,7 +70,7 @@ export function History({ db, id }) {
   const bookmark = () => prompt({
     title: "Add a bookmark",
     verb: "Add",
-    body: html`<p>It keeps the present state beyond the retention, until you delete it. One of the same name is moved.</p>
+    body: html`<p>A bookmark keeps the present state until you delete it, even after older history has expired. An existing bookmark of the same name is moved.</p>
       <${Field} label="Name" name="name" placeholder="before-deploy" required />`,
     submit: ({ name }) => db.post("bookmark", { name }),
   }).then(marks.reload);
@@ -73,7 +78,7 @@ export function History({ db, id }) {
     title: `Delete the bookmark ${name}`,
     verb: "Delete",
     danger: true,
-    body: html`<p>If its state is older than the retention, it is lost.</p>`,
+    body: html`<p>If the bookmarked state is older than the history that is kept, that state is lost.</p>`,
     submit: () => db.post("delete-bookmark", { name }),
   }).then(marks.reload);
   const travel = () => prompt({
@@ -99,7 +104,7 @@ export function History({ db, id }) {
       <${Button} icon="GitBranch" kind="primary" onClick=${() => fork(db)}>Fork<//>`}>
       ${restored && html`
         <${Notice} tone="good" action=${html`<${Button} icon="Undo2" onClick=${() => restore({ at: restored.undo }, null, true)}>Undo<//>`}>
-          Restored to <b>${restored.position}</b>. What it had before is at <b>${restored.undo}</b>.
+          Restored to <b>${restored.position}</b>. The state before the restore is at <b>${restored.undo}</b>.
         <//>`}
       ${bookmarks.length > 0 && html`
         <div class="card">

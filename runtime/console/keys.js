@@ -1,4 +1,5 @@
-// API keys, and how to connect to one database with a token.
+// The page "API keys", and the page "Connect", which shows how to connect to one database and
+// issues tokens for it.
 import { admin, allPages, useLoad, viewer } from "./api.js";
 import { visible } from "./grid.js";
 import { Badge, Button, Code, counted, Empty, Field, List, moment, Page, Pending, prompt, reveal, Search, toast, usePage } from "./ui.js";
@@ -76,7 +77,8 @@ const CA_FILE = "torpor-ca.pem";
 
 export function Connect({ db, cluster }) {
   const gateway = new URL("..", location).href.replace(/\/$/, "");
-  // Only an operator's status says whether the certificate is from the cluster's CA, as it is by default.
+  // By default the gateway's certificate is from the cluster's own CA. Only an operator can read
+  // the status that says whether it is, so the viewer can correct that assumption.
   const [choice, chooseCa] = useState(null);
   const secure = location.protocol === "https:";
   const ownCa = secure && (choice ?? cluster?.data?.ca !== "");

@@ -13,7 +13,7 @@ import { Top } from "./top.js";
 import { Badge, Button, Empty, Failure, Field, go, Icon, link, linkTo, modal, Notice, Pending } from "./ui.js";
 import { html, render, useEffect, useErrorBoundary, useRef, useState } from "./vendor/core.js";
 
-// [address, title, icon, component, what the viewer must be]
+// Each page is [address, title, icon, component, the flag of `viewer` that it requires, if any].
 const PAGES = [
   ["databases", "Databases", "Database", Databases],
   ["query", "Query all", "SquareTerminal", Across, "manages"],
@@ -102,7 +102,10 @@ function Shell() {
     <div id="toast" aria-live="polite"></div>`;
 }
 
-/** A write would create a database that does not exist, so no page is shown for one. */
+/**
+ * Shows the current page. A database's page is shown only once the database is known to exist,
+ * because a write from that page would otherwise create it.
+ */
 function Content({ page, db, ...rest }) {
   const [error] = useErrorBoundary((error) => reportError(error));
   const found = useLoad(async (signal) => !db || db.get("info", {}, signal), []);
@@ -125,7 +128,10 @@ function Theme() {
   return html`<${Button} kind="quiet" icon=${dark ? "Sun" : "Moon"} label=${dark ? "Light theme" : "Dark theme"} onClick=${toggle} />`;
 }
 
-/** Goes to another database, and stays in the editor if that is open. */
+/**
+ * Opens the dialog "Find a database", and goes to the chosen database. If a page of another
+ * database is open, the same page is shown for the chosen one.
+ */
 async function find() {
   const chosen = await modal("Find a database", "finder", (close) => html`<${Finder} close=${close} />`);
   const { db, page } = route();

@@ -1,10 +1,10 @@
-// The progress of each set of migrations over its databases.
+// The page "Migrations": shows how far the rollout of each migration set has come.
 import { admin, useLoad } from "./api.js";
 import { visible } from "./grid.js";
 import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast, usePage } from "./ui.js";
 import { html } from "./vendor/core.js";
 
-const LISTED = 100; // The most failures that a response names.
+const LISTED = 100; // The maximum number of failures that a response lists.
 const STATES = {
   rolling: ["Rolling out", "calm"],
   paused: ["Paused", "warn"],
@@ -36,7 +36,7 @@ function Rollout({ set, onChange }) {
     verb: "Undo",
     danger: true,
     type: title,
-    body: html`<p>Each database that it has migrated is restored to just before that, unless it has been written to since.</p>`,
+    body: html`<p>Each database that this push has migrated is restored to its state just before the migration, unless it has been written to since.</p>`,
     submit: () => admin.post("migration/undo", { app, match }),
   }).then((done) => done && (toast(done.detail), onChange()));
   const parts = [

@@ -1,4 +1,4 @@
-// The cluster's nodes and problems, worst first.
+// The page "Nodes": lists the cluster's nodes and problems, worst first.
 import { admin, useLoad } from "./api.js";
 import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, report, since, span, Stats, toast } from "./ui.js";
 import { html } from "./vendor/core.js";
@@ -13,9 +13,12 @@ const STATES = [
   ["Up", "good", () => true],
 ];
 
-/** The top bar's summary of `useLoad(status)`: {tone, short}, and `alarm` if every page must show it. */
+/**
+ * Summarizes the cluster's status, a result of `useLoad`, for the top bar. Returns {tone, short},
+ * plus the text `alarm` if every page must show a warning, or null if there is no status.
+ */
 export function verdict({ data, error }) {
-  if (error) return { tone: "bad", short: "No status", alarm: `What you see may be old. ${error.message}` };
+  if (error) return { tone: "bad", short: "No status", alarm: `What you see may be out of date. ${error.message}` };
   if (!data) return null;
   const down = data.peers.filter((node) => !node.live).map((node) => node.name);
   const problems = data.problems.filter((one) => one.severity !== "info");
@@ -45,7 +48,10 @@ function Chart({ title, values, format }) {
     </figure>`;
 }
 
-/** The cluster's backup is as far behind as its slowest node, and unknown if one does not say. */
+/**
+ * Shows the state of the backup. Its lag is the largest lag of any node, and is unknown if a node
+ * does not report its own.
+ */
 function Backup({ cluster }) {
   const { waived, nodes } = cluster.data.backup;
   const urls = [...new Set(nodes.map((node) => node.url).filter(Boolean))];
@@ -87,7 +93,7 @@ export function Nodes({ cluster }) {
   }).then((done) => done && (toast(done.detail), cluster.reload()));
   function action(node) {
     const how = !node.live
-      ? ["Retire", "Only if its machine will not come back. It can never rejoin under its id, and its replicas are given up.", "retire", {}, true]
+      ? ["Retire", "Retire a node only if its machine will not come back. The node can never rejoin under its id, and its replicas are given up.", "retire", {}, true]
       : node.decommissioning
         ? ["Keep", "It stays in the cluster, with the replicas that it still has.", "decommission", { undo: true }]
         : ["Decommission", "Its replicas move to other nodes while it serves. Then you can stop and retire it.", "decommission"];

@@ -1,4 +1,5 @@
-// The rows that one write has changed or would change, and the dialog that puts them back.
+// Shows the rows that a write has changed or a dry run would change, and the dialog that reverts a
+// write.
 import { useLoad } from "./api.js";
 import { brief, visible } from "./grid.js";
 import { cell, PREVIEW } from "./sql.js";
@@ -7,7 +8,7 @@ import { html, useRef } from "./vendor/core.js";
 
 const SIGNS = [["inserted", "+", "good"], ["updated", "~", "warn"], ["deleted", "−", "bad"]];
 
-/** How many rows a write of the history has changed in each table. */
+/** Shows how many rows a write has inserted, updated and deleted in each table. */
 export const Counts = ({ write }) => html`
   <div class="counts">
     ${Object.entries(write.tables ?? {}).map(([table, counts]) => html`
@@ -15,14 +16,22 @@ export const Counts = ({ write }) => html`
     ${write.schema ? html`<i>schema</i>` : write.tables && !Object.keys(write.tables).length && html`<i>none</i>`}
   </div>`;
 
-/** The numbers of a response that `parse` has read are objects. */
+/**
+ * Converts a number from a response that `parse` has decoded, where it is an object, to a plain
+ * number.
+ */
 const number = (parsed) => +parsed.value;
 
-/** Shows the rows of a write. Resolves to {rows, skipped} if the viewer has reverted it. `sql`: its statements. */
+/**
+ * Opens a dialog with the rows that a write has changed, and offers to revert it. `which` is
+ * {position, request}, and `sql` is the text of the write's statements. Resolves to the counts
+ * {rows, skipped} if the viewer has reverted the write.
+ */
 export async function inspect(db, which, sql) {
   const { changes, irreversible } = await db.writtenRows(which);
   const unlisted = changes.some((one) => one.op === "reload");
-  // A dry run of a large write takes about as long as its revert, so only that reports its conflicts.
+  // For a large write, a dry run would take about as long as the revert. So it is skipped, and only
+  // the revert itself reports the conflicts.
   const trial = irreversible || unlisted ? {} : await db.revert({ ...which, dry_run: true, skip_conflicts: true }).catch((error) => ({ error }));
   const obstacle = irreversible
     ? `This write cannot be reverted, because ${irreversible}. To undo it with all later writes, restore the database to just before it.`
@@ -54,14 +63,16 @@ export async function inspect(db, which, sql) {
   });
 }
 
-/** What a long revert is doing, while the form is busy. */
+/**
+ * Shows the current step of a revert, which it polls while the surrounding form is being submitted.
+ */
 function Progress({ db }) {
   const place = useRef();
   const { data } = useLoad((signal) => (place.current?.closest("form").ariaBusy === "true" ? db.get("revert-progress", {}, signal) : {}), [], 1000);
   return html`<p ref=${place} role="status">${data?.doing && sentence(data.doing)}</p>`;
 }
 
-/** What a dry run would have changed. */
+/** Shows the rows that a dry run would have changed, and their counts by table. */
 export function Preview({ changes, tables, schema }) {
   const counts = Object.entries(tables).map(([table, rows]) => [table, Object.fromEntries(SIGNS.map(([what]) => [what, number(rows[what])]))]);
   return html`
@@ -91,7 +102,7 @@ function Changes({ changes }) {
     </div>`}`;
 }
 
-/** The columns of `key` are left out. */
+/** Renders the column names and values of a row, except for the columns that `key` has. */
 const values = (row, key = {}) => Object.entries(row ?? {}).filter(([name]) => !Object.hasOwn(key, name)).map(([name, value]) => {
   const one = cell(value, PREVIEW);
   return html`<span><i>${visible(name)}</i> <span class=${one.type}>${brief(one)}</span></span> `;

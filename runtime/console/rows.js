@@ -1,4 +1,5 @@
-// The dialogs that add, edit and delete one row. Each resolves to whether it has written.
+// The dialogs that add, edit and delete one row. Each resolves to a truthy value if it has written
+// to the database.
 import { visible } from "./grid.js";
 import { insert, literal } from "./sql.js";
 import { Field, prompt } from "./ui.js";
@@ -6,7 +7,10 @@ import { html } from "./vendor/core.js";
 
 const FORMS = html`<p>Write a value as <code>42</code>, <code>text</code>, <code>'42'</code>, <code>x'00ff'</code> or <code>NULL</code>.</p>`;
 
-/** Returns [column, typed value] for each field that the viewer has changed. `shown`: what each had at first. */
+/**
+ * Returns [column, text] for each form field that the viewer has changed. `typed` has the submitted
+ * texts and `shown` the initial ones, both by column index.
+ */
 const changed = (columns, typed, shown) => columns.flatMap((column, at) => (at in typed && typed[at] !== shown[at] ? [[column, typed[at]]] : []));
 
 export const addRow = (db, table, columns) => prompt({
@@ -17,9 +21,13 @@ export const addRow = (db, table, columns) => prompt({
   submit: (typed) => insert(db, table, changed(columns, typed, columns.map(() => ""))),
 });
 
-/** `from`: the `selection` that has returned the row. */
+/**
+ * Opens the dialog that edits a row. `from` is the `selection` (see sql.js) that has returned the
+ * row.
+ */
 export function editRow(from, columns, row) {
-  // A field would damage a value that it cannot show exactly.
+  // A value that an input field cannot show exactly is not editable, because saving it would
+  // corrupt it.
   const fixed = row.map(({ cut, text, type }) => cut || visible(text) !== text || text.includes("\ufffd") || (type === "real" && /Inf/.test(text)));
   const shown = row.map((one, at) => (fixed[at] ? visible(one.text) : literal(one)));
   return prompt({

@@ -1,20 +1,25 @@
-// The SQL that the console writes, and the values that come back.
-// A name gets into a statement only through `quoted`, and a value only as an argument.
+// Builds the SQL that the console sends, and converts the values in the responses. To prevent SQL
+// injection, a name gets into a statement only through `quoted`, and a value only as an argument.
 import { LosslessNumber } from "./vendor/core.js";
 
-export const PREVIEW = 256; // Bytes of each value that a page of a table fetches.
-export const COUNTED = 100_000; // Rows are counted up to here, so that a large table opens at once.
+export const PREVIEW = 256; // A page of a table fetches at most this many bytes of each value.
+// Counting a table's rows stops at this number, so that a large table opens at once.
+export const COUNTED = 100_000;
 
 export const quoted = (name) => `"${name.replaceAll('"', '""')}"`;
 
-// Values. A cell is {type, text}, with `size` in bytes for a text or a blob, and `cut` if `text` is only its beginning.
+// Values. A cell is a value prepared for display: {type, text}. A text or a blob may also have
+// `size` in bytes, and `cut`, which is true if `text` is only the beginning of the value.
 
 const fromHex = (hex) => Uint8Array.from(hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 const fromBase64 = (text) => Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
 const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 const decoded = (bytes, options) => new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes, options);
 
-/** The cell for a value of a response. `most`: the bytes of a blob that are decoded. */
+/**
+ * Converts a value of a response to a cell. Of a blob, only about the first `most` bytes are
+ * decoded.
+ */
 export function cell(value, most = Infinity) {
   if (value === null) return { type: "null", text: "NULL" };
   if (typeof value === "string") return { type: "text", text: value };
@@ -28,8 +33,8 @@ export function cell(value, most = Infinity) {
   return { type: "blob", text: toHex(bytes), size, cut: bytes.length < size };
 }
 
-// The places at which a spreadsheet would begin a formula. Where its separator is the semicolon, it
-// ignores our quotes, so that a cell may also begin within a text.
+// Matches the places in a text at which a spreadsheet would begin a formula. A spreadsheet whose
+// separator is the semicolon ignores our quotes, so a cell may also begin within a text.
 const FORMULA = /^(?=[\t\r])|(?<=^|[;\t\r\n])(?=(?:"|[^\S\t\r\n])*[=+\-@＝＋－＠])/g;
 
 /**
@@ -46,8 +51,10 @@ export function csv(columns, rows) {
 }
 
 /**
- * Combines the results of many databases, each {database, columns, rows} or {database, error}, into {columns, rows, failures}.
- * The most common columns count, so that one tenant cannot exclude the others by renaming a column. In a tie, the first do.
+ * Combines the results of many databases, each {database, columns, rows} or {database, error}, into
+ * {columns, rows, failures}. The most common list of columns is used, and a database with other
+ * columns counts as failed. So one tenant cannot exclude the others by renaming a column. In a tie,
+ * the first list wins.
  */
 export function combined(results) {
   const counts = new Map();
@@ -65,11 +72,15 @@ export function combined(results) {
   return all;
 }
 
-/** Selects at most `most` bytes of a value. As hex, since one text that is not UTF-8 would fail the whole page. */
+/**
+ * Returns an SQL expression that selects at most `most` bytes of a value. A text or a blob becomes
+ * "type size hex", because one text that is not UTF-8 would otherwise fail the whole query.
+ */
 const bounded = (value, most) =>
   `iif(typeof(${value}) IN ('text','blob'), printf('%s %d %s', typeof(${value}), octet_length(${value}), ` +
   `hex(substr(CAST(${value} AS BLOB), 1, ${most}))), ${value})`;
 
+/** Converts a value that was selected with `bounded` to a cell. */
 function boundedCell(value) {
   if (typeof value !== "string") return cell(value);
   const [type, size, hex] = value.split(" ");
@@ -77,12 +88,16 @@ function boundedCell(value) {
   return { type, size: +size, cut, text: type === "blob" ? hex.toLowerCase() : decoded(fromHex(hex), { stream: cut }) };
 }
 
-// The schema. Names are read as blobs, for the same reason.
+// The schema. Names are read as blobs, because one name that is not UTF-8 would fail the whole
+// query.
 
 const text = (value) => (value === null ? null : decoded(fromBase64(value.base64)));
 const OWN = String.raw`name NOT LIKE 'sqlite\_%' ESCAPE '\'`;
 
-/** Tables and views, as {name, type, rowid}. */
+/**
+ * Resolves to the database's tables and views, each as {name, type, rowid}. `rowid` is true for an
+ * ordinary table that has rowids.
+ */
 export async function tablesOf(db, signal) {
   const { rows } = await db.read(
     `SELECT CAST(name AS BLOB), type, wr FROM pragma_table_list
@@ -90,7 +105,11 @@ export async function tablesOf(db, signal) {
   return rows.map(([name, type, wr]) => ({ name: text(name), type, rowid: type === "table" && wr.value === "0" }));
 }
 
-/** The columns of one table, as {name, type, required, fallback, key, refers, generated}. `key`: its place in the primary key. */
+/**
+ * Resolves to the columns of one table, each as {name, type, required, fallback, key, refers,
+ * generated}. `required` means NOT NULL, `fallback` is the SQL of the default value, `key` is the
+ * position in the primary key or 0, and `refers` is the {table, column} of a foreign key.
+ */
 export async function columnsOf(db, table, signal) {
   const { rows } = await db.read(
     `SELECT CAST(c.name AS BLOB), CAST(c.type AS BLOB), c."notnull", CAST(c.dflt_value AS BLOB), c.pk, CAST(f."table" AS BLOB),
@@ -109,7 +128,7 @@ export async function columnsOf(db, table, signal) {
   }));
 }
 
-/** The statements that create a table with its indexes and triggers. */
+/** Resolves to the CREATE statements of a table and of its indexes and triggers, as one text. */
 export async function definitionsOf(db, table, signal) {
   const { rows } = await db.read(
     "SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL ORDER BY type IN ('index', 'trigger'), name",
@@ -117,7 +136,10 @@ export async function definitionsOf(db, table, signal) {
   return rows.map(([sql]) => `${text(sql)};`).join("\n\n");
 }
 
-/** Table → [[column, type]]. A broken view would fail the query, so only those that SQLite could resolve are opened. */
+/**
+ * Resolves to a Map from each table or view to its [column, type] pairs. Views that SQLite cannot
+ * resolve are left out, because they would fail the query.
+ */
 export async function namesOf(db, signal) {
   const { rows } = await db.read(
     `SELECT CAST(t.name AS BLOB), CAST((SELECT json_group_array(json_array(name, lower(type))) FROM pragma_table_info(t.name)) AS BLOB)
@@ -138,7 +160,11 @@ export const OPERATORS = new Map([
 ]);
 export const takesValue = (operator) => !operator.endsWith("null");
 
-/** What the viewer typed: 'text' in quotes, x'00' a blob, a number unless the column is of text, and else text. */
+/**
+ * Converts what the viewer has typed to a statement's argument. 'abc' in quotes is a text, and
+ * x'00' is a blob. A number is a number, unless the column has text affinity. Anything else is a
+ * text.
+ */
 function argument(typed, column) {
   if (/^'.*'$/s.test(typed)) return typed.slice(1, -1).replaceAll("''", "'");
   if (/^x'([0-9a-f]{2})*'$/i.test(typed)) return { base64: btoa(String.fromCharCode(...fromHex(typed.slice(2, -1)))) };
@@ -148,22 +174,27 @@ function argument(typed, column) {
   return typed;
 }
 
-/** The inverse of `argument`. */
+/** Returns a cell's value as an SQL literal, which `argument` converts back. */
 export const literal = ({ type, text }) => (type === "text" ? `'${text.replaceAll("'", "''")}'` : type === "blob" ? `x'${text}'` : text);
 
-/** Like `argument`, for a value to store, which may also be NULL. */
+/** Converts typed input to a value to store. This is like `argument`, but also accepts NULL. */
 const stored = (typed, column) => (typed === "NULL" ? null : argument(typed, column));
 
-/** Adds a row. `values`: [column, typed value]. The other columns get their defaults. */
+/**
+ * Inserts a row. `values` has [column, typed text] pairs, and the other columns get their defaults.
+ */
 export function insert(db, table, values) {
   const names = values.map(([column]) => quoted(column.name)).join(", ");
   const what = values.length ? `(${names}) VALUES (${values.map(() => "?").join(", ")})` : "DEFAULT VALUES";
   return db.run(`INSERT INTO main.${quoted(table.name)} ${what}`, values.map(([column, typed]) => stored(typed, column)));
 }
 
-/** The rows of `table` that pass `filters`, which are [column, operator, value], ordered by the column `sort`. */
+/**
+ * Returns an object that reads, counts, updates and deletes the rows of `table` that pass
+ * `filters`. Each filter is [column, operator, value]. The rows are ordered by the column `sort`.
+ */
 export function selection(db, table, columns, filters, sort, descending) {
-  // Qualified, because SQLite takes an unknown "name" alone for a string.
+  // Column names are qualified, because SQLite would take an unknown "name" by itself for a string.
   const of = (name) => `t.${quoted(name)}`;
   const args = [];
   const conditions = filters.map(([name, operator, typed]) => {
@@ -187,7 +218,10 @@ export function selection(db, table, columns, filters, sort, descending) {
     return found.rows.map((raw) => Object.assign(raw.slice(0, columns.length).map(boundedCell), { raw }));
   }
 
-  /** Runs an UPDATE or a DELETE on one of those rows, but only if it is still as the viewer has seen it. */
+  /**
+   * Runs an UPDATE or a DELETE on one row that `rows` has returned. Throws, and writes nothing, if
+   * the row no longer has the values that the viewer has seen.
+   */
   async function change(row, statement, values) {
     const exact = (value) => (/^-?9e999$/.test(value?.value) ? { real: value.value.replace("9e999", "Infinity") } : value);
     const keyed = key.map((name) => columns.findIndex((one) => one.name === name));
@@ -200,9 +234,9 @@ export function selection(db, table, columns, filters, sort, descending) {
   const target = `main.${quoted(table.name)} AS t`;
   return {
     rows,
-    /** Whether its rows can be told apart, which a change needs. */
+    /** Whether each row has a rowid or primary key that identifies it. Editing needs that. */
     keyed: table.type === "table" && key.length > 0 && (rowid || !table.rowid),
-    /** `values`: [column, typed value]. */
+    /** Updates a row. `values` has a [column, typed text] pair for each column to change. */
     update: (row, values) =>
       change(row, `UPDATE ${target} SET ${values.map(([{ name }]) => `${quoted(name)} = ?`).join(", ")}`, values.map(([column, typed]) => stored(typed, column))),
     remove: (row) => change(row, `DELETE FROM ${target}`, []),
@@ -210,7 +244,10 @@ export function selection(db, table, columns, filters, sort, descending) {
       const found = await db.read(`SELECT count(*) FROM (SELECT 1 ${source} LIMIT ?)`, [...args, most], signal);
       return +found.rows[0][0].value;
     },
-    /** More of one value of `row`. A view has no key, so the row is found by its place, and then compared. */
+    /**
+     * Fetches up to `most` bytes of one value of `row`. A view has no key, so the row is fetched by
+     * its offset, and then compared with `row` to check that it is the same one.
+     */
     async value(offset, row, column, most) {
       const [now] = await rows(offset, 1, undefined, (at) => (at === column ? most : PREVIEW));
       if (!now?.every((one, at) => one.type === row[at].type && one.size === row[at].size && (row[at].cut ? one.text.startsWith(row[at].text) : one.text === row[at].text))) {

@@ -1,4 +1,5 @@
-// Browses the tables of a database. The table, its order, its filters and the page are in the address.
+// The page "Tables", which browses the tables of a database. The chosen table, its sort order, its
+// filters and the offset are kept in the URL.
 import { useLoad, viewer } from "./api.js";
 import { Grid, pageSize, visible } from "./grid.js";
 import { addRow, deleteRow, editRow } from "./rows.js";
@@ -15,7 +16,7 @@ export function Tables({ db, query }) {
   if (!tables.data.length) {
     return html`<${Empty} icon="Table2" title="No tables yet">Create one in the <a href=${linkTo(db, "sql")}>SQL editor</a>.<//>`;
   }
-  // The name is JSON in the address, because an empty one is a name too.
+  // The URL has the table's name as JSON, so that an empty name differs from no name.
   const wanted = parsed(query.table);
   const named = (same) => tables.data.find((one) => same(one.name) === same(String(wanted)));
   const table = wanted === undefined ? tables.data.find((one) => !one.name.startsWith("_")) ?? tables.data[0] : named(String) ?? named((name) => name.toLowerCase());

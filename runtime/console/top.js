@@ -1,4 +1,5 @@
-// Which databases and statements take the most time, in the whole cluster or in one database.
+// The pages "Top" and "Statements": show which databases and statements take the most time, in the
+// whole cluster or in one database.
 import { admin, useLoad, viewer } from "./api.js";
 import { count, Empty, Icon, linkTo, List, Notice, Page, Pending, Stats } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
@@ -6,7 +7,7 @@ import { html, useState } from "./vendor/core.js";
 const LIMIT = 25;
 const duration = (seconds) => (seconds < 1 ? `${(seconds * 1000).toFixed(1)} ms` : `${count(seconds.toFixed(1))} s`);
 
-// [heading, member of a row, format, class]
+// Each figure is [heading, field of a row, format function, CSS class].
 const FIGURES = [
   ["Requests", "requests", count, "wide"],
   ["Errors", "errors", count, "wide"],

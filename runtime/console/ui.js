@@ -1,4 +1,5 @@
-// The parts that all pages share. Text reaches the page only as text nodes and attribute values.
+// The components and helpers that all pages share. Text reaches the page only as text nodes and
+// attribute values, so it is never interpreted as HTML.
 import { html, icons, render, useEffect, useId, useLayoutEffect, useRef, useState } from "./vendor/core.js";
 
 // Addresses.
@@ -38,7 +39,10 @@ export const Icon = ({ name }) => html`
     ${icons[name].map(([tag, attributes]) => html`<${tag} ...${attributes} />`)}
   </svg>`;
 
-/** `label` names a button that has only an icon. `off` disables it, but leaves it the focus. */
+/**
+ * A button, or a link if it has `href`. `label` is the tooltip and accessible name, which a button
+ * with only an icon needs. `off` disables the button, but lets it keep the focus.
+ */
 export function Button({ icon, kind = "", label, off, onClick, children, ...rest }) {
   return html`
     <${rest.href ? "a" : "button"} type=${rest.href ? undefined : "button"} class="button ${kind} ${children ? "" : "square"}"
@@ -48,7 +52,7 @@ export function Button({ icon, kind = "", label, off, onClick, children, ...rest
     <//>`;
 }
 
-/** `tone`: good, calm, warn, bad or plain. */
+/** A small coloured label. `tone` chooses the colour: good, calm, warn, bad or plain. */
 export const Badge = ({ tone = "plain", children }) => html`<span class="badge ${tone}">${children}</span>`;
 
 export const Notice = ({ tone = "plain", action, children }) => html`
@@ -59,14 +63,17 @@ export const Notice = ({ tone = "plain", action, children }) => html`
 
 export const Failure = ({ error }) => error && html`<${Notice} tone="bad">${sentence(error.message)}<//>`;
 
-/** What stands in for a result of `useLoad` until it is there. */
+/**
+ * The placeholder for `of`, a result of `useLoad`. It shows "Loading…", the error, or an offer to
+ * wake the database. It shows nothing once the data has loaded without an error.
+ */
 export function Pending({ of }) {
   const [waking, setWaking] = useState(false);
   if (!of.error) return !of.data && html`<p class="pending" role="status">Loading…</p>`;
   if (!of.error.wake) return html`<${Failure} error=${of.error} />`;
   const wake = () => (setWaking(true), of.error.wake().then(of.reload, (error) => toast(error.message, "bad")).then(() => setWaking(false)));
   return html`
-    <${Empty} icon="Moon" title="It has to wake to be read" action=${html`<${Button} kind="primary" icon="Sun" off=${waking} onClick=${wake}>Wake it<//>`}>
+    <${Empty} icon="Moon" title="This database must wake to be read" action=${html`<${Button} kind="primary" icon="Sun" off=${waking} onClick=${wake}>Wake it<//>`}>
       It has a pending migration, or did not hibernate cleanly.
     <//>`;
 }
@@ -91,7 +98,10 @@ export const Search = ({ label, value, onInput }) => html`
       onInput=${(event) => onInput(event.target.value)} />
   </label>`;
 
-/** `total`: a number, or text if it is only a bound. */
+/**
+ * Shows which rows are on the page, with buttons for the previous and the next page. `total` is the
+ * number of all rows, or a text such as "100,000+" if only a lower bound is known.
+ */
 export const Pager = ({ offset, shown, size, more, total, onPage }) => html`
   <div class="pager">
     <span role="status">${shown ? `${count(offset + 1)}–${count(offset + shown)}` : "0"}${total !== undefined && ` of ${total}`}</span>
@@ -99,7 +109,10 @@ export const Pager = ({ offset, shown, size, more, total, onPage }) => html`
     <${Button} icon="ChevronRight" label="Next page" off=${!more} onClick=${() => onPage(offset + size)} />
   </div>`;
 
-/** Returns the current page of `all`, and its pager. It begins again when `reset` changes. */
+/**
+ * A hook that splits the array `all` into pages of `size` rows. Returns [rows of the current page,
+ * pager element, offset]. It goes back to the first page when `reset` changes.
+ */
 export function usePage(all, size, reset) {
   const [[from, wanted], set] = useState([reset, 0]);
   const offset = from === reset && wanted < all.length ? wanted : 0;
@@ -109,7 +122,10 @@ export function usePage(all, size, reset) {
   return [rows, pager, offset];
 }
 
-/** `columns`: [heading, cell(row), class]. The class `wide` hides a column on a phone. */
+/**
+ * A table of `rows`. Each of `columns` is [heading, function that renders a row's cell, CSS class].
+ * The class `wide` hides a column on a phone.
+ */
 export const List = ({ label, columns, rows, id }) => html`
   <div class="scroll">
     <table class="list" aria-label=${label}>
@@ -133,7 +149,10 @@ export function Copy({ text, label = "Copy" }) {
 
 export const Code = ({ text }) => html`<div class="code"><pre>${text}</pre><${Copy} text=${text} /></div>`;
 
-/** An input of a form. With `options`, which are [value, label], it is a select. */
+/**
+ * A labelled input of a form. With `options`, which are [value, label] pairs, it is a select
+ * element.
+ */
 export function Field({ label, hint, options, ...rest }) {
   const id = useId();
   return html`
@@ -146,7 +165,7 @@ export function Field({ label, hint, options, ...rest }) {
     </div>`;
 }
 
-/** Has the browser save a text as a file. */
+/** Makes the browser save `text` as a file with this name. */
 export function download(name, text) {
   const href = URL.createObjectURL(new Blob([text]));
   Object.assign(document.createElement("a"), { href, download: name }).click();
@@ -155,7 +174,10 @@ export function download(name, text) {
 
 // Dialogs. The browser's own element traps the focus, closes on Escape, and gives the focus back.
 
-/** Shows `content(close)`. Resolves to what `close` was given, or undefined. */
+/**
+ * Opens a modal dialog with the CSS class `kind`, which shows `content(close)`. Resolves to the
+ * value that was passed to `close`, or to undefined if the dialog was dismissed.
+ */
 export function modal(label, kind, content) {
   return new Promise((resolve) => {
     const dialog = document.body.appendChild(Object.assign(document.createElement("dialog"), { className: kind }));
@@ -172,9 +194,11 @@ export function modal(label, kind, content) {
 }
 
 /**
- * A form whose `submit(values)` makes a request. It stays open with the error if that fails.
- * `type`: what the viewer must type first. `off`: it cannot be submitted. `large`: it has room for a table.
- * Resolves to the result of `submit`, or undefined.
+ * Opens a dialog with a form, whose `submit(values)` makes a request. If that fails, the dialog
+ * stays open and shows the error. Resolves to the result of `submit` (true if it has none), or to
+ * undefined if the viewer cancels.
+ * `type` is a text that the viewer must type to confirm. `off` disables the submit button, and
+ * `large` makes room for a table.
  */
 export const prompt = (options) => modal(options.title, options.large ? "form large" : "form", (close) => html`<${Form} close=${close} ...${options} />`);
 
@@ -182,7 +206,8 @@ function Form({ title, body, verb, danger, type, off, submit, close }) {
   const [{ busy, error }, setState] = useState({});
   const [typed, setTyped] = useState("");
   const form = useRef();
-  // While the request runs, Escape must not hide its result: it may be a key, or the way to undo it.
+  // While the request runs, Escape must not close the dialog and lose the response. That may hold a
+  // new key, or the position that undoes a restore.
   useLayoutEffect(() => void (form.current.parentNode.oncancel = () => !busy), [busy]);
   async function send(event) {
     event.preventDefault();
@@ -206,6 +231,7 @@ function Form({ title, body, verb, danger, type, off, submit, close }) {
     </form>`;
 }
 
+/** Shows a new key or token in a dialog, from which the viewer must copy it. */
 export const reveal = (title, secret, note) =>
   modal(title, "form", (close) => html`
     <section>
@@ -221,5 +247,5 @@ export function toast(text, tone = "good") {
   toastTimer = setTimeout(() => render(null, place), 6000);
 }
 
-/** Reports how a request ended that needs no form. */
+/** Shows the outcome of a request in a toast: the response's `detail`, or the error. */
 export const report = (request) => request.then(({ detail }) => toast(detail), (error) => toast(error.message, "bad"));

@@ -42,7 +42,7 @@ class Log:
         self._worker = worker
         self._access = access
         self._console = console
-        self._busy_at = -math.inf
+        self._busy_warned_at = -math.inf
 
     def access(
         self,
@@ -55,13 +55,17 @@ class Log:
         problem: str,
     ) -> None:
         """Log one request. ``path`` must be one of the gateway's own paths, or empty if it is
-        unknown. Failures of the gateway or its database are warnings. Only one ``busy`` error a
-        second is a warning, since an overloaded worker has no time to log more."""
+        unknown. A failure of the gateway or of a database is logged as a warning. At most one
+        ``busy`` error a second is a warning, since an overloaded worker has no time to log more."""
         # `not-leading` is no failure, because it is part of the normal search for the leader.
-        bad = status >= 500 and problem != "not-leading"
-        if problem == "busy" and (bad := clock.monotonic() > self._busy_at + 1):
-            self._busy_at = clock.monotonic()
-        if not self._access and self._level > (LEVELS["warning"] if bad else LEVELS["debug"]):
+        is_warning = status >= 500 and problem != "not-leading"
+        if problem == "busy":
+            is_warning = clock.monotonic() > self._busy_warned_at + 1
+            if is_warning:
+                self._busy_warned_at = clock.monotonic()
+        if not self._access and self._level > (
+            LEVELS["warning"] if is_warning else LEVELS["debug"]
+        ):
             return
         fields: dict[str, Any] = {
             "request_id": request_id,
@@ -72,14 +76,12 @@ class Log:
         fields |= {"requester": app, "ms": round(seconds * 1000, 2)}
         if problem:
             fields["problem"] = problem
-        emit = (
-            self._logger.warning
-            if bad
-            else self._logger.info
-            if self._access
-            else self._logger.debug
-        )
-        emit("request", **fields)
+        if is_warning:
+            self._logger.warning("request", **fields)
+        elif self._access:
+            self._logger.info("request", **fields)
+        else:
+            self._logger.debug("request", **fields)
 
     def slow_query(
         self, request_id: str, database: str, form: Normalized, seconds: float, problem: str
@@ -97,7 +99,8 @@ class Log:
         )
 
     def failed(self, request_id: str, error: Exception) -> None:
-        """Log a bug in our code. Only the log shows where it happened, never the client."""
+        """Log an unexpected exception, with its type and the source lines of its traceback. The
+        client's response never shows these."""
         places = [
             f"{place.filename}:{place.lineno} {place.name}"
             for place in extract_tb(error.__traceback__)
@@ -138,7 +141,7 @@ class Log:
 
 
 class _Lines:
-    """Writes the lines for structlog."""
+    """The output of structlog: writes each rendered line to standard error in one system call."""
 
     def __init__(self, *_name: object) -> None:
         pass

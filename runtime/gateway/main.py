@@ -116,8 +116,8 @@ from runtime.gateway.routing.stalls import StallDetector
 
 @frozen
 class WorkerPlatform:
-    """The parts of a worker that use the operating system without the event loop. A simulation
-    passes its own, and its own event loop."""
+    """The parts of a worker that use the operating system directly, and not through the event loop.
+    A simulation replaces them with models, and also runs the worker on an event loop of its own."""
 
     processes: type[Processes] = Processes
     siblings: type[Siblings] = Siblings
@@ -126,11 +126,12 @@ class WorkerPlatform:
     exit: Callable[[int], object] = os._exit
 
 
-_REAL: Final = WorkerPlatform()
+_REAL_PLATFORM: Final = WorkerPlatform()
 
 
 class Components:
-    """The parts of a worker. ``send`` queues a frame for the node."""
+    """Builds the components of a worker, and connects them to each other. ``send`` queues a frame
+    on the channel to the node."""
 
     def __init__(
         self,
@@ -139,7 +140,7 @@ class Components:
         log: Log,
         storage: Storage,
         sets: KnownSets,
-        platform: WorkerPlatform = _REAL,
+        platform: WorkerPlatform = _REAL_PLATFORM,
     ) -> None:
         # These components find a database and reach it.
         self.gates = gates = Gates(config.worker, config.lease_s, send, clock.monotonic)
@@ -200,20 +201,24 @@ class Components:
 
 
 _CANCELLED: Final = "an operator has cancelled the statements and sessions of this database"
-_BALANCER_S: Final = limits.STOP_NOTICE / limits.SECOND
+_BALANCER_NOTICE_S: Final = limits.STOP_NOTICE / limits.SECOND
+"""The time within which a load balancer notices that this node is not ready."""
 _UNPIN_TRIES: Final = 200
+"""How often the worker polls for readers of an old state before a Raft snapshot."""
 _ORPHANED_S = 0.3
-"""How long requests in flight may take after the node has died. The next node needs the port."""
+"""How long requests in flight may continue after the node has died. This is short, because the
+restarted node needs the listening port."""
 _LEAVE_S = 0.5
-"""How long the server has to finish after the drain. Then the process ends, whatever still runs."""
+"""How long the worker may take to shut down after the deadline for requests in flight. The process
+then exits, even if something is still running."""
 _GRACE_S: Final = 0.2
 """How long an idle connection is kept after SIGTERM, so that a client that has just connected gets
 a response."""
 
 
 class _Channel(asyncio.Protocol):
-    """The worker's end of the channel. Frames are applied in the callback that has read them, so
-    that no query runs between two of them."""
+    """The worker's end of the channel to its node. Frames are applied in the same callback that has
+    read them, so that no query runs between two frames that arrived together."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
@@ -221,9 +226,8 @@ class _Channel(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(
-            asyncio.Transport, transport
-        )  # uvloop's class does not inherit from it
+        # uvloop's transports do not inherit from asyncio.Transport.
+        self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -250,7 +254,7 @@ class Worker:
         channel: socket.socket,
         listener: socket.socket,
         internal: socket.socket | None = None,
-        platform: WorkerPlatform = _REAL,
+        platform: WorkerPlatform = _REAL_PLATFORM,
     ) -> None:
         self._platform = platform
         self._listener = listener
@@ -272,7 +276,8 @@ class Worker:
         self._redirect_in_s = math.inf
 
     async def run(self) -> None:
-        """Serve until the node ends, or ends this worker."""
+        """Wait for the configuration from the node, and then serve requests until the node exits or
+        stops this worker."""
         loop = asyncio.get_running_loop()
         await loop.create_connection(lambda: self._channel, sock=self._socket)
         # A node sends nothing during its first step, which takes 30 s for 100,000 databases.
@@ -296,7 +301,7 @@ class Worker:
         async with asyncio.TaskGroup() as tasks:
             helpers = [
                 tasks.create_task(parts.sessions.run()),
-                tasks.create_task(self._joined(config.worker)),
+                tasks.create_task(self._announce_to_node(config.worker)),
                 tasks.create_task(self._monitor(parts, config.lease_s)),
             ]
             await server.stopped()
@@ -326,13 +331,15 @@ class Worker:
             listening.append(listen(self._internal, make, lambda: context, limit, self._log))
         return listening
 
-    async def _joined(self, worker: int) -> None:
+    async def _announce_to_node(self, worker: int) -> None:
         self._channel.send(WorkerJoined(0, worker))
-        # Load in a thread what the first log line needs, so that requests do not wait for it.
-        await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
+        # Import the logging library in a thread, so that no request has to wait for that import
+        # when the first line is logged.
+        await asyncio.get_running_loop().run_in_executor(None, _import_structlog)
 
     async def _monitor(self, parts: Components, lease_s: float) -> None:
-        """Check the lease, report usage, and poll for stalled rqlited processes."""
+        """Periodically check the worker's lease from its node, report usage to the node, and poll
+        for stalled rqlited processes."""
         interval_s = min(REPORT_S, lease_s) / 4
         was_serving = True
         while True:
@@ -351,10 +358,12 @@ class Worker:
             was_serving = is_serving
 
     def _redirect_if_degraded(self, gates: Gates, passed_s: float) -> None:
-        """Close the WebSockets once a load balancer would send their clients to another node. That
-        happens only once for each failure, because a client without a load balancer comes back."""
+        """Close the clients' WebSockets once the node has been degraded for long enough that a load
+        balancer sends new connections elsewhere. This happens only once until the node recovers,
+        because a client without a load balancer reconnects here. ``passed_s`` is the time since the
+        last call."""
         if gates.is_ready:
-            self._redirect_in_s = _BALANCER_S
+            self._redirect_in_s = _BALANCER_NOTICE_S
             return
         # Count only the time in which this worker has run, since the whole machine may have paused.
         self._redirect_in_s -= passed_s
@@ -397,11 +406,12 @@ class Worker:
             case TokenKeys():
                 self._token_keys = frame
             case _:
-                pass  # leases may come before the worker is ready
+                pass  # A Lease frame may arrive before the components are built.
 
     def _apply(self, parts: Components, frame: object) -> None:
-        # A worker that was stopped reads old frames first. They admit no request behind a dead
-        # node, because the loop reports the end of the channel together with its last data.
+        # Every frame renews the lease, even an old one that a worker reads after it was suspended.
+        # That admits no request if the node has died meanwhile, because the event loop reports the
+        # end of the channel together with its last data.
         parts.gates.renew()
         match frame:
             case Lease():
@@ -495,16 +505,16 @@ class Worker:
             self._channel.send(Unpinned(parts.gates.worker, frame.number))
 
     def _set_url(self, incarnation: str, url: str | None) -> None:
-        """Remember the address of a database, and close the connections to its old one: another
-        database may soon use that port."""
-        before = self._urls.pop(incarnation, None)
+        """Remember the URL of a database's rqlited, or forget it if ``url`` is None. Connections to
+        the previous URL are closed, because another database may soon use that port."""
+        old_url = self._urls.pop(incarnation, None)
         if url is not None:
             self._urls[incarnation] = url
-        if before is None or self._parts is None:
+        if old_url is None or self._parts is None:
             return
-        self._parts.stalls.renewed(before)
-        if before != url:
-            self._parts.upstream.retire(before)
+        self._parts.stalls.renewed(old_url)
+        if old_url != url:
+            self._parts.upstream.retire(old_url)
 
     def _stop(self, drain_s: float) -> None:
         """Handle SIGTERM, which means that the node is stopping. From now on the worker responds
@@ -529,7 +539,8 @@ class Worker:
         if loop.time() + drain_s >= self._ends_at:
             return
         self._ends_at = loop.time() + drain_s
-        # End the process even if something hangs. An orphan would keep the listening port.
+        # End the process even if something hangs, because a worker that outlives its node would
+        # keep the listening port.
         loop.call_later(drain_s + _LEAVE_S, self._platform.exit, 1)
         if self._server is None:
             self._platform.exit(1)
@@ -537,19 +548,19 @@ class Worker:
             self._server.leave(drain_s, idle_s)
 
 
-def _import_the_rest() -> None:
+def _import_structlog() -> None:
     import structlog  # noqa: F401  # pyright: ignore[reportUnusedImport]
 
 
 def main() -> int:
-    options = argparse.ArgumentParser(prog="runtime.gateway.worker")
-    options.add_argument("--channel", type=int, required=True)
-    options.add_argument("--listen", type=int, required=True)
-    options.add_argument("--internal", type=int)
-    given = options.parse_args()
-    channel = socket.socket(fileno=given.channel)
-    listener = socket.socket(fileno=given.listen)
-    internal = None if given.internal is None else socket.socket(fileno=given.internal)
+    parser = argparse.ArgumentParser(prog="runtime.gateway.worker")
+    parser.add_argument("--channel", type=int, required=True)
+    parser.add_argument("--listen", type=int, required=True)
+    parser.add_argument("--internal", type=int)
+    arguments = parser.parse_args()
+    channel = socket.socket(fileno=arguments.channel)
+    listener = socket.socket(fileno=arguments.listen)
+    internal = None if arguments.internal is None else socket.socket(fileno=arguments.internal)
     channel.setblocking(False)
     # Each client, each database and each gateway takes a descriptor. The default limit of a shell
     # (1024) is too low for that.

@@ -13,7 +13,7 @@ if __name__ == "__main__":
     with lean():
         from runtime.node.command import main
     code = main()
-    # Without this the interpreter would go through all objects of libp2p at its end, which takes
-    # half a second or more.
+    # Freeze all objects. Otherwise the garbage collector would visit all objects of libp2p when the
+    # interpreter exits, which takes half a second or more.
     gc.freeze()
     sys.exit(code)

@@ -1,7 +1,7 @@
-"""Where the parts of a node are made from its settings and connected.
+"""Builds the parts of a node from its settings, and connects them to each other.
 
-Each part knows only what it gets here. A feature adds its own services, in its ``feature.py``.
-Nothing runs yet.
+A part can reach only the parts that are passed to it here. Each feature adds its own services, in
+its ``feature.py``. :mod:`runtime.node.life` then starts them.
 
     engine ── driver ── executor ──┬── network (other nodes)
                  │                 ├── supervisor (rqlited) ── monitors
@@ -99,19 +99,22 @@ from runtime.node.workers.status import GatewayStatus
 from runtime.node.workers.workers import GatewayHost
 
 WAKE_BEHIND: Final = 1.0
-"""Seconds from a worker's report of frequent reads of a sealed replica to the wake of its database.
-A client that only sends one burst has all its responses by then."""
+"""The delay in seconds before a hibernating database is woken in the background, after a gateway
+worker has reported frequent reads of its sealed replica. A client that sends only one burst of
+reads has all its responses before the wake begins."""
 STARTS_PER_CORE: Final = 2
-"""How many rqlited may start at one time for each core: one waits for its disk and for the others
-of its group while another one computes."""
+"""How many rqlited processes may be starting at the same time, for each CPU core. A starting
+process often waits for its disk or for the other members of its Raft group, and a second one can
+use the core meanwhile."""
 
 log = structlog.stdlib.get_logger("node")
 
 
 @frozen
 class Platform:
-    """Makes the parts of a node that use sockets, other processes or the bucket. A simulation
-    passes its own (``specs/design/simulator.md#the-simulation-of-the-runtime``)."""
+    """The factories for the parts of a node that use sockets, other processes or the backup bucket.
+    A simulation passes factories for simulated parts instead
+    (``specs/design/simulator.md#the-simulation-of-the-runtime``)."""
 
     bind: Callable[[str, str], Awaitable[socket.socket]] = bound
     network: Callable[..., Network] = Network
@@ -135,19 +138,21 @@ class Prerequisites:
     store: Store
     binary: Binary
     directories: Directories
-    walls: ConfinementStatus
+    confinement: ConfinementStatus
     history_secret: Secret | None = None
-    """None without a bucket."""
+    """The keys that encrypt the backup in the bucket, or None if the cluster has no bucket."""
     invites: bool = False
     """Whether to print a join token as soon as the node is ready."""
     notify_socket: str = ""
-    """Where systemd waits for the node to start, if it does."""
+    """The address of the socket on which systemd waits to be notified that the node has started. It
+    is empty if systemd does not wait for that."""
     platform: Platform = Platform()
 
 
 @frozen
 class Parts:
-    """The parts of a node that its start and its stop need. All others are in ``node.services``."""
+    """The parts of a node that the code for its startup and shutdown uses directly. All other parts
+    are in ``node.services``."""
 
     node: LocalNode
     driver: Driver
@@ -157,12 +162,12 @@ class Parts:
     control: Control
     ca: ClusterCa
     joins: JoinServer | None
-    """None without ``node.join_listen``."""
+    """The server through which new machines join, or None if ``node.join_listen`` is not set."""
     recorder: Recorder | None
     """The flight recorder, or None if it is disabled."""
     bucket: Bucket | None
     known: int
-    """How many nodes the store knows, this one included."""
+    """The number of nodes that the store listed when this node started, including this node."""
 
 
 def confinement_problems() -> list[Finding]:
@@ -178,7 +183,7 @@ def confinement_problems() -> list[Finding]:
 class _Process(Service):
     """Describes the node's process for ``torpor status``."""
 
-    means: Prerequisites
+    prerequisites: Prerequisites
     node: LocalNode
     executor: Executor
 
@@ -186,49 +191,49 @@ class _Process(Service):
         return confinement_problems()
 
     def status_fields(self) -> dict[str, Any]:
-        means = self.means
+        prerequisites = self.prerequisites
         config = self.node.state.config
         network = self.node.network
-        beat = self.executor.heartbeat
+        heartbeat = self.executor.heartbeat
         sent = self.executor.sent
         return {
             "version": __version__,
             "pid": os.getpid(),
-            "rqlited": f"{means.binary.path} (rqlite {means.binary.version})",
-            "confinement": means.walls.description,
+            "rqlited": f"{prerequisites.binary.path} (rqlite {prerequisites.binary.version})",
+            "confinement": prerequisites.confinement.description,
             "unconfined": shortfall(),
             "addresses": list(config.addresses),
             "raft": str(Address(config.host, config.raft)),
-            "data_dir": str(means.directories.data_dir),
+            "data_dir": str(prerequisites.directories.data_dir),
             "connected": sorted(network.connected()),
             "messages": dict(sorted(network.counters.items())),
-            "sent": {way: dict(sorted(types.items())) for way, types in sent.items()},
+            "sent": {channel: dict(sorted(types.items())) for channel, types in sent.items()},
             "heartbeat": None
-            if beat is None
-            else {"bytes": len(codec.encode(beat)), "live": len(beat.reachable)},
+            if heartbeat is None
+            else {"bytes": len(codec.encode(heartbeat)), "live": len(heartbeat.reachable)},
         }
 
 
-def engine_config(means: Prerequisites) -> Config:
-    """Return the settings that concern the engine, with durations in microseconds instead of
-    seconds. Bootstrap peers are not *known* yet: each becomes known by its first heartbeat, so a
-    misconfigured peer never counts in a majority."""
-    settings = means.settings
-    peer = means.identity.peer
+def engine_config(prerequisites: Prerequisites) -> Config:
+    """Return the engine's configuration, with the settings' durations converted from seconds to
+    microseconds. The bootstrap peers are not listed as *known* nodes. Each becomes known with its
+    first heartbeat, so a misconfigured peer is never counted when a majority is computed."""
+    settings = prerequisites.settings
+    peer = prerequisites.identity.peer
     database = settings.database
     advertise = settings.node.advertise_host
     query = settings.gateway.query_timeout
     wake = settings.gateway.wake_timeout
     return Config(
         peer=peer,
-        host=advertised_host(means.listen, advertise),
+        host=advertised_host(prerequisites.listen, advertise),
         raft=settings.node.raft_port,
         release=__version__,
         zone=settings.node.zone,
         known=(peer,),
-        cluster=means.cluster,
+        cluster=prerequisites.cluster,
         health_interval=round(settings.discovery.health_check_interval * 1e6),
-        addresses=advertised(means.listen, advertise, peer),
+        addresses=advertised(prerequisites.listen, advertise, peer),
         replication_factor=database.replication_factor,
         hibernation_timeout=round(database.hibernation_timeout * 1e6),
         wake_behind=round(WAKE_BEHIND * 1e6) if database.wake_on == "query" else 0,
@@ -239,42 +244,42 @@ def engine_config(means: Prerequisites) -> Config:
         starts=STARTS_PER_CORE * cores.usable(),
         leader_timeout=round(settings.rqlite.leader_timeout * 1e6),
         wake_deadline=round(wake * 1e6),
-        bucket=settings.history.url and place(settings.history.url, means.cluster),
+        bucket=settings.history.url and place(settings.history.url, prerequisites.cluster),
         evict_after=round(settings.history.evict_after * 1e6),
         room_deadline=round(max(query - wake, query / 2) * 1e6),
     )
 
 
 async def assemble(
-    means: Prerequisites, processes: trio.Nursery, halt: Callable[[Halted], None]
+    prerequisites: Prerequisites, processes: trio.Nursery, halt: Callable[[Halted], None]
 ) -> Parts:
-    """Make all parts. The engine's first input waits in the driver.
+    """Build all parts of a node, and queue the engine's first input, ``Boot``, in the driver.
 
     Args:
-        processes: The nursery for rqlited tasks, which outlives all others.
-        halt: Ends the node, for the reason that it gets.
+        processes: The nursery for rqlited tasks, which outlives the node's other nurseries.
+        halt: Stops the node. Its argument gives the reason.
 
     Raises:
         OSError: A file cannot be read or written.
         runtime.node.workers.bind.GatewayFailed: One of the node's ports is taken, or an
             issuer's key cannot be used.
     """
-    settings = means.settings
-    data_dir = means.directories.data_dir
-    platform = means.platform
+    settings = prerequisites.settings
+    data_dir = prerequisites.directories.data_dir
+    platform = prerequisites.platform
     certificate = certificates.provide(
-        data_dir / DIRECTORY, means.identity.secret, means.identity.peer
+        data_dir / DIRECTORY, prerequisites.identity.secret, prerequisites.identity.peer
     )
     internal = await platform.bind(str(settings.gateway.internal_listen), "gateway.internal_listen")
-    config = engine_config(means)
+    config = engine_config(prerequisites)
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
     raft_address = str(Address(config.host, config.raft))
     raft_listener = await platform.bind(raft_address, "node.raft_port")
     engine = Node(config)
-    rows = means.store.rows()
-    keys = credentials(means.identity.keyring)
+    rows = prerequisites.store.rows()
+    keys = credentials(prerequisites.identity.keyring)
     ca = ClusterCa(keys.ca_key, keys.ca_cluster)
 
     # The driver passes effects to parts whose outcomes return to the driver, so they depend on each
@@ -308,9 +313,11 @@ async def assemble(
         feed(UsageChanged(0, spec.incarnation, spec.run, in_use))
 
     network = platform.network(
-        means.identity,
-        means.listen,
-        AddressBook(data_dir / FILE, means.identity.peer, settings.discovery.bootstrap_peers),
+        prerequisites.identity,
+        prerequisites.listen,
+        AddressBook(
+            data_dir / FILE, prerequisites.identity.peer, settings.discovery.bootstrap_peers
+        ),
         offer=offer,
         known=lambda: engine.state.known,
         max_connections=settings.node.max_connections,
@@ -325,12 +332,12 @@ async def assemble(
     relay = platform.relay(raft_listener, settings.database.raft_ports)
     processes.start_soon(relay.run)
     supervisor = platform.supervisor(
-        means.binary,
-        means.directories,
+        prerequisites.binary,
+        prerequisites.directories,
         reserve=reserve,
         max_memory=settings.rqlite.max_memory,
-        confine=means.walls.confine,
-        secret=lambda: means.identity.keyring.current.key,
+        confine=prerequisites.confinement.confine,
+        secret=lambda: prerequisites.identity.keyring.current.key,
         on_line=log_line if settings.logging.level == "debug" else None,
         on_leader=leader_changed,
         on_usage=usage_changed,
@@ -344,16 +351,16 @@ async def assemble(
             worker_config(settings),
             identity=str(certificate.file),
             authority=certificate.authority,
-            scratch=str(means.directories.scratch),
+            scratch=str(prerequisites.directories.scratch),
             uploads=str(data_dir / uploads.DIRECTORY),
-            peer=means.identity.peer,
+            peer=prerequisites.identity.peer,
             token_keys=keys.token_keys,
             awaits_sets=True,
         ),
         deliver=deliver,
         internal=internal,
         tls=_public_tls(settings.gateway, ca, config.host),
-        longest_s=_longest(settings.gateway),
+        longest_s=_longest_request_s(settings.gateway),
         stderr=logs.descriptor(),
         bind=platform.bind,
     )
@@ -371,9 +378,13 @@ async def assemble(
     control = Control(node, audit, gateway.send)
     gateway.managed = control.from_gateway
     rotation = Rotation(
-        node, means.identity.keyring, supervisor, gateway, lambda because: halt(Halted(because))
+        node,
+        prerequisites.identity.keyring,
+        supervisor,
+        gateway,
+        lambda because: halt(Halted(because)),
     )
-    joins = await _join_server(means, engine, ca, audit)
+    joins = await _join_server(prerequisites, engine, ca, audit)
     monitors = Monitors(
         node,
         settings,
@@ -382,7 +393,11 @@ async def assemble(
         origin_size=origin_size,
     )
     node.add(
-        audit, rotation, monitors, GatewayStatus(gateway), Housekeeping(node, means.directories)
+        audit,
+        rotation,
+        monitors,
+        GatewayStatus(gateway),
+        Housekeeping(node, prerequisites.directories),
     )
     usage = add_statistics(node, engine)
     gateway.served = usage.served
@@ -390,19 +405,23 @@ async def assemble(
     inherited = tuple(saved.inherited(settings))
 
     def profile() -> Profile:
-        # The cluster's time is not known at the start, so the start is dated afterwards.
+        # The cluster's time is not known yet when the node starts. So the time of the start is
+        # computed later, from how long the node has been running.
         running_s = (clock.microseconds() - started) / 1e6
         return Profile(rotation.credentials, inherited, max(0.0, clock.earliest() - running_s))
 
     objects = None
-    if means.history_secret is not None:
+    if prerequisites.history_secret is not None:
         objects = partial(
-            platform.objects, settings.history.url, means.cluster, means.history_secret
+            platform.objects,
+            settings.history.url,
+            prerequisites.cluster,
+            prerequisites.history_secret,
         )
     history = add_history(
         node,
         settings,
-        directories=means.directories,
+        directories=prerequisites.directories,
         reserve=reserve,
         supervisor=supervisor,
         sizes=monitors.sizes,
@@ -419,7 +438,7 @@ async def assemble(
         return Scanner(
             program,
             node.state,
-            means.directories,
+            prerequisites.directories,
             history.histories,
             node.network,
             run_of=supervisor.run_of,
@@ -429,13 +448,15 @@ async def assemble(
             start_sandbox=platform.scan_sandbox,
         )
 
-    store = add_migrations(
+    migration_sets = add_migrations(
         node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)
     )
-    node.add(FleetQuery(node, store, scanner(QUERY), max_result=settings.gateway.max_result))
+    node.add(
+        FleetQuery(node, migration_sets, scanner(QUERY), max_result=settings.gateway.max_result)
+    )
     add_changes(
         node,
-        directories=means.directories,
+        directories=prerequisites.directories,
         supervisor=supervisor,
         histories=history.histories,
         secret=keys.ca_key,  # Unlike the cluster secret, this key outlives a rotation.
@@ -448,7 +469,7 @@ async def assemble(
         supervisor=supervisor,
         gateway=gateway,
         joins=joins,
-        history_secret=means.history_secret,
+        history_secret=prerequisites.history_secret,
     )
 
     executor = Executor(
@@ -459,7 +480,7 @@ async def assemble(
         gateway=gateway,
         names=partial(views.names, engine.state),
         max_size_of=partial(quotas.of_database, engine.state),
-        directories=means.directories,
+        directories=prerequisites.directories,
         histories=history.histories,
         prebuilds=history.prebuilds,
         give_up=history.dropped.take,
@@ -472,7 +493,7 @@ async def assemble(
         admitted=rotation.trusted,
     )
     node.on_record.append(executor.record_changed)
-    node.add(_Process(means, node, executor))
+    node.add(_Process(prerequisites, node, executor))
     assert node.handlers.keys() == OPERATIONS.keys(), "each operation needs one handler"
 
     recorder: Recorder | None = None
@@ -489,15 +510,19 @@ async def assemble(
         executor.run_effects(effects)
 
     driver = Driver(
-        engine, means.store, run_effects, record=record, before_commit=history.dropped.store_notes
+        engine,
+        prerequisites.store,
+        run_effects,
+        record=record,
+        before_commit=history.dropped.store_notes,
     )
     # Queue Boot now, because it must reach the engine before any other input.
     first_start = all(key != "identity" for key, _ in rows)
     entropy = randomness.CURRENT.get().randbytes(32)
-    driver.feed(Boot(0, entropy, rows, found=first_start and not means.joined))
+    driver.feed(Boot(0, entropy, rows, found=first_start and not prerequisites.joined))
     known = len(
         {
-            means.identity.peer,
+            prerequisites.identity.peer,
             *(key.removeprefix("known/") for key, _ in rows if key.startswith("known/")),
         }
     )
@@ -521,16 +546,19 @@ def _store_id(rows: tuple[tuple[str, bytes], ...]) -> str:
     try:
         return next((codec.decode_row(row).store for key, row in rows if key == "identity"), "")
     except codec.CodecError:
-        # The engine reports this when it boots.
+        # The engine reports the unreadable row when it boots.
         return ""
 
 
-def _longest(gateway: GatewaySettings) -> float:
-    """The longest time in seconds that a request may take once it has passed every gate."""
+def _longest_request_s(gateway: GatewaySettings) -> float:
+    """Return the longest of the gateway's timeouts for a query, a transaction and a transfer, in
+    seconds. No request runs for longer once it has been admitted."""
     return max(gateway.query_timeout, gateway.transaction_timeout, gateway.transfer_timeout)
 
 
 def _public_tls(gateway: GatewaySettings, ca: ClusterCa, host: str) -> PublicTls | IssuedTls | None:
+    """Return the source of the certificate that the gateway shows to clients: the cluster's
+    certificate authority, or the operator's files. Returns None if the gateway uses no TLS."""
     if gateway.uses_cluster_ca:
         domain = [gateway.domain, f"*.{gateway.domain}"] if gateway.domain else []
         bound_to = {gateway.listen.host} - {"0.0.0.0", "::"}  # noqa: S104 (compared with)
@@ -541,10 +569,10 @@ def _public_tls(gateway: GatewaySettings, ca: ClusterCa, host: str) -> PublicTls
 
 
 async def _join_server(
-    means: Prerequisites, engine: Node, ca: ClusterCa, audit: AuditLog
+    prerequisites: Prerequisites, engine: Node, ca: ClusterCa, audit: AuditLog
 ) -> JoinServer | None:
-    settings = means.settings
-    keyring = means.identity.keyring
+    settings = prerequisites.settings
+    keyring = prerequisites.identity.keyring
     config = engine.state.config
     if settings.node.join_listen is None:
         return None
@@ -556,7 +584,7 @@ async def _join_server(
             keyring.text(),
             list(config.addresses),
             saved.inherited(settings),
-            means.history_secret.joined if means.history_secret else b"",
+            prerequisites.history_secret.joined if prerequisites.history_secret else b"",
             engine.state.versions,
         )
 
@@ -564,7 +592,7 @@ async def _join_server(
         audit.record(Caller("token", "", "operator"), "join", {"machine": host}, "ok")
 
     def preshared() -> tokens.Token | None:
-        return tokens.kept(means.directories.data_dir, keyring.current.key)
+        return tokens.kept(prerequisites.directories.data_dir, keyring.current.key)
 
     listener = await bound(str(settings.node.join_listen), "node.join_listen")
     return JoinServer(

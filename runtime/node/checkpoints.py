@@ -2,7 +2,8 @@
 
 Encoding takes about 0.2 ms for each database. ``fork`` gives the child a consistent copy-on-write
 view of the state in a few milliseconds, as in Redis's ``BGSAVE``. The node has threads, so the
-child does nothing that needs a lock of theirs: it neither logs nor imports."""
+child must not need a lock that another thread may have held at the fork: it neither logs nor
+imports."""
 
 from __future__ import annotations
 
@@ -20,8 +21,9 @@ _NICE: Final = 5
 
 
 class ForkedCheckpoint:
-    """The checkpoint of ``engine`` as it is now. The caller must get a :meth:`result` or call
-    :meth:`cancel`, which reap the child. Raises OSError if no child can be started."""
+    """A child process that encodes the present state of ``engine`` as a checkpoint for the flight
+    recorder. To reap the child, call :meth:`result` until it returns the checkpoint, or call
+    :meth:`cancel`. The constructor raises OSError if the fork fails."""
 
     def __init__(self, engine: Node) -> None:
         self._file = memory_files.create("checkpoint")

@@ -4,8 +4,9 @@ A full collection visits every tracked object, which takes 0.3 s with 10,000 dat
 objects survive one, they are frozen, and later collections skip them. Reference counting still
 frees a frozen object, and the engine's state has no cycles.
 
-Only a cycle that becomes garbage while it is frozen would leak. That is bounded: once there are far
-more frozen objects than the databases explain, all are thawed for one long collection."""
+Only a cycle that becomes garbage while it is frozen would leak. That leak is bounded: once there
+are far more frozen objects than the number of databases explains, all are unfrozen for one long
+collection."""
 
 from __future__ import annotations
 
@@ -15,24 +16,26 @@ from contextlib import contextmanager
 from typing import Final
 
 SURVIVORS: Final = 20_000
-"""Objects that may survive a full collection without being frozen. Each costs about 1 µs."""
+"""If more objects than this survive a full garbage collection, they are frozen (``gc.freeze``).
+Each object that is not frozen adds about 1 µs to a full collection."""
 PER_DATABASE: Final = 100
-"""The number of frozen objects that is allowed for each database. A database really has about a
-third as many."""
+"""How many frozen objects are tolerated for each database before all objects are unfrozen and
+collected again. A database really needs about a third as many."""
 SLACK: Final = 1_000_000
-"""The number of frozen objects that is allowed in addition, for the code and for what may have
-leaked."""
+"""How many frozen objects are tolerated in addition to :data:`PER_DATABASE` for each database. They
+account for the loaded code and for garbage that has leaked."""
 _THRESHOLDS: Final = (700, 10, 2)
-"""By default about 90,000 new objects gather between two full collections, and with these a third
-as many."""
-_OLDEST: Final = 2
+"""The arguments for ``gc.set_threshold``. With Python's defaults, about 90,000 new objects
+accumulate between two full collections. With these values it is a third as many."""
+_OLDEST_GENERATION: Final = 2
 
 
 @contextmanager
 def short_pauses(databases: Callable[[], int]) -> Generator[None]:
-    """Apply this policy to the whole process. ``databases`` returns how many the node knows."""
+    """While the block runs, freeze the survivors of large garbage collections in the whole process,
+    so that later collections skip them. ``databases`` returns how many databases the node knows."""
     needed = 0
-    """The objects that survived the last long collection."""
+    """The number of objects that survived the last collection for which all were unfrozen."""
     frozen = 0
     """An upper bound on the number of frozen objects. Counting them exactly takes as long as a
     short collection."""
@@ -40,9 +43,9 @@ def short_pauses(databases: Callable[[], int]) -> Generator[None]:
 
     def collected(phase: str, info: dict[str, int]) -> None:
         nonlocal needed, frozen, thawed
-        if phase != "stop" or info["generation"] != _OLDEST:
+        if phase != "stop" or info["generation"] != _OLDEST_GENERATION:
             return
-        survivors = len(gc.get_objects(_OLDEST))
+        survivors = len(gc.get_objects(_OLDEST_GENERATION))
         if thawed:
             needed = survivors
             thawed = False
@@ -50,8 +53,8 @@ def short_pauses(databases: Callable[[], int]) -> Generator[None]:
             return
         gc.freeze()
         frozen += survivors
-        most = max(2 * needed, SLACK + PER_DATABASE * databases())
-        if frozen > most and (frozen := gc.get_freeze_count()) > most:
+        max_frozen = max(2 * needed, SLACK + PER_DATABASE * databases())
+        if frozen > max_frozen and (frozen := gc.get_freeze_count()) > max_frozen:
             gc.unfreeze()
             frozen = 0
             thawed = True

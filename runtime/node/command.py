@@ -2,7 +2,7 @@
 
 If a node cannot start, it writes one line to standard error, with the cause and what to do, and
 exits with a non-zero code. It checks this before it creates anything that it would have to leave
-behind (R13, R61). Only an explicit act founds a cluster (P60).
+behind (R13, R61). A new cluster is founded only if the operator explicitly requests that (P60).
 
 Exit codes: 0 stopped on request; 1 the node had to end (its log says why); 2 it did not start."""
 
@@ -45,11 +45,12 @@ from runtime.node.workers import bind
 from runtime.node.workers.bind import GatewayFailed
 
 CLUSTER: Final = "cluster"
-"""The cluster's id, as a fact of the store."""
+"""The key in the store's table ``facts`` that holds the cluster's id."""
 PEER: Final = "peer"
-"""The peer that the store belongs to."""
+"""The key in the store's table ``facts`` that holds the peer id of the node that owns the store."""
 JOINED: Final = "joined"
-"""If the store has this fact, with any value, the node joined a cluster instead of founding one."""
+"""A key in the store's table ``facts``. If it is present, with any value, the node joined a cluster
+instead of founding one."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -74,38 +75,41 @@ WILL_NOT_START: Final = (
     BucketError,
     life.OrphanUnstoppable,
 )
+"""The errors that prevent a start, and that the operator can fix. Each is printed as one line,
+without a traceback."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the node. Returns the exit code."""
-    given = _parser().parse_args(arguments)
+    options = _parser().parse_args(arguments)
     try:
-        settings = load(given.config, given.set, files=True, saved=True)
+        settings = load(options.config, options.set, files=True, saved=True)
         check_owner(settings.node.data_dir)
         version_file.check(settings.node.data_dir)
         for notice in ignored(settings.node.data_dir):
             sys.stderr.write(f"torpor: {notice}\n")
-        if given.check:
+        if options.check:
             _rqlited(settings)
             _history_secret(settings)
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
-        if not given.init:
+        if not options.init:
             # Each awake replica takes up to ten descriptors, and a shell's default limit is 1024.
             _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-            return _run(settings, given.config, founds=given.found, invites=given.invite)
+            return _run(settings, options.config, founds=options.found, invites=options.invite)
         found(settings)
-        place = settings.node.data_dir
-        sys.stdout.write(f"torpor: founded a cluster in {place}; now run `torpor start`\n")
+        data_dir = settings.node.data_dir
+        sys.stdout.write(f"torpor: founded a cluster in {data_dir}; now run `torpor start`\n")
     except WILL_NOT_START as error:
         return refuse(error)
     return 0
 
 
 def check_machine(settings: Settings) -> None:
-    """Check that a new node could run here, and change nothing. Otherwise the next try would find
-    a founded cluster, and refuse to found one. Raises one of :data:`WILL_NOT_START`."""
+    """Check that a new node could run on this machine, without changing anything. Call this before
+    founding a cluster: if the start failed only afterwards, the repeated command would find a
+    cluster, and refuse to found one. Raises one of :data:`WILL_NOT_START`."""
     rqlited_confined.choose(settings.rqlite.confine, _rqlited(settings))
     _history_secret(settings)
     listen = check_listen(settings.node.listen_addresses)
@@ -118,8 +122,8 @@ def check_machine(settings: Settings) -> None:
 
 @contextmanager
 def locked(data_dir: Path) -> Generator[None]:
-    """Make the data directory, and hold its lock. Raises one of :data:`WILL_NOT_START`, also for an
-    OSError of the block."""
+    """Create the data directory if it is missing, and hold its lock while the block runs. Raises
+    one of :data:`WILL_NOT_START`. An OSError in the block is raised as ``DirectoryUnusable``."""
     version_file.check(data_dir)
     lock = DirectoryLock(data_dir)
     try:
@@ -132,8 +136,8 @@ def locked(data_dir: Path) -> Generator[None]:
 
 
 def found(settings: Settings, prepare: Callable[[], Founding] = Founding) -> None:
-    """Check the machine, lock the data directory, and call :func:`found_cluster`. Raises one of
-    :data:`WILL_NOT_START`."""
+    """Found a new cluster in the data directory: check that a node could run on this machine, lock
+    the directory, and call :func:`found_cluster`. Raises one of :data:`WILL_NOT_START`."""
     data_dir = settings.node.data_dir
     if not data_dir.joinpath(FILE).exists():
         check_machine(settings)
@@ -163,28 +167,28 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m runtime.node", description="Run a Torpor node."
     )
-    parser.add_argument(
-        "--config", type=Path, metavar="FILE", help="settings; without one, the defaults"
-    )
+    parser.add_argument("--config", type=Path, metavar="FILE", help="the settings file (optional)")
     parser.add_argument(
         "--set",
         action="append",
         default=[],
         metavar="SECTION.KEY=VALUE",
-        help="over the file's value",
+        help="override one setting of the file",
     )
     parser.add_argument(
         "--found",
         action="store_true",
-        help="found a cluster for development, which waives its backup",
+        help="found a cluster for development, which needs no backup, and run its first node",
     )
     parser.add_argument(
-        "--init", action="store_true", help="found a cluster, and end without serving"
+        "--init", action="store_true", help="found a cluster, and exit without serving"
     )
     parser.add_argument(
-        "--check", action="store_true", help="only validate the settings and their rqlited"
+        "--check", action="store_true", help="only validate the settings and the rqlited program"
     )
-    parser.add_argument("--invite", action="store_true", help="print how other machines join")
+    parser.add_argument(
+        "--invite", action="store_true", help="print the command with which other machines join"
+    )
     return parser
 
 
@@ -193,16 +197,16 @@ def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool
     notify_socket = systemd.take_socket()
     binary = _rqlited(settings)
     history_secret = _history_secret(settings)
-    walls = rqlited_confined.choose(settings.rqlite.confine, binary)
+    confinement = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
-    new = not directories.data_dir.joinpath(FILE).exists()
-    if new and not founds and not settings.discovery.bootstrap_peers:
+    is_new = not directories.data_dir.joinpath(FILE).exists()
+    if is_new and not founds and not settings.discovery.bootstrap_peers:
         raise NotFounded(
             f"no cluster in {directories.data_dir}. If this node has data, name its directory with "
             "--data-dir or node.data_dir. Otherwise run `torpor join` to add it to a cluster, or "
             "`torpor init` to found a new one"
         )
-    if new:
+    if is_new:
         check_machine(settings)
     elif settings.node.advertise_host:
         check_own(settings.node.advertise_host)
@@ -219,49 +223,54 @@ def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool
         facts = store.facts()
         if not facts:
             raise NotFounded(
-                f"the setup of {directories.data_dir} was cut off half way; run "
+                f"the setup of {directories.data_dir} was interrupted; run "
                 "`torpor init` or `torpor join` once more"
             )
-        who = identity.load(directories.data_dir)
-        cluster = _cluster(store, facts[CLUSTER], who.secret)
-        if facts.get(PEER) != who.peer:
+        node_identity = identity.load(directories.data_dir)
+        cluster = _checked_cluster_id(store, facts[CLUSTER], node_identity.secret)
+        if facts.get(PEER) != node_identity.peer:
             raise StoreUnusable(
-                f"{store.path} belongs to peer {facts.get(PEER) or 'nobody'}, the key "
-                f"here to {who.peer}; "
+                f"{store.path} belongs to peer {facts.get(PEER) or 'nobody'}, but the node's key "
+                f"belongs to {node_identity.peer}; "
                 "restore the identity/ directory that belongs to this store"
             )
         if (because := rolled_back.evidence(directories.data_dir)) is not None:
-            raise StoreUnusable(rolled_back.message(settings, config, cluster, who.peer, because))
-        logs.configure(settings.logging, who.peer)
+            raise StoreUnusable(
+                rolled_back.message(settings, config, cluster, node_identity.peer, because)
+            )
+        logs.configure(settings.logging, node_identity.peer)
         try:
-            means = Prerequisites(
+            prerequisites = Prerequisites(
                 settings,
-                who,
+                node_identity,
                 cluster,
                 JOINED in facts,
                 listen,
                 store,
                 binary,
                 directories,
-                walls,
+                confinement,
                 history_secret,
             )
-            trio.run(life.live, evolve(means, invites=invites, notify_socket=notify_socket))
+            trio.run(life.live, evolve(prerequisites, invites=invites, notify_socket=notify_socket))
         except RolledBack as halted:
-            text = rolled_back.message(settings, config, cluster, who.peer, str(halted))
+            text = rolled_back.message(settings, config, cluster, node_identity.peer, str(halted))
             return refuse(StoreUnusable(text), 1)
         except Halted as halted:
             return refuse(halted, 1)
         except BaseExceptionGroup as group:
-            return _ended(group)
+            return _report_failure(group)
     lock.release()
     return 0
 
 
 def found_cluster(data_dir: Path, prepare: Callable[[], Founding] = Founding) -> None:
-    """Found a cluster in a locked, empty data directory: first the keys, then one transaction that
-    founds it (P60). ``prepare`` runs between them, and returns the cluster's first directory.
-    Raises :class:`NotFounded` when there is a cluster already."""
+    """Found a cluster in a locked, empty data directory.
+
+    The node's key and the cluster secret are created first. Then ``prepare`` is called, and returns
+    the cluster's initial metadata, such as its databases and limits. Last, one transaction writes
+    that to the store, and the cluster exists once it commits (P60). Raises :class:`NotFounded` if
+    the directory has a cluster already."""
     with Store(data_dir, create=True) as store:
         cluster = store.facts().get(CLUSTER)
         if cluster is not None:
@@ -270,37 +279,43 @@ def found_cluster(data_dir: Path, prepare: Callable[[], Founding] = Founding) ->
                 "or give a new cluster an empty node.data_dir"
             )
         identity.mint(data_dir)
-        who = identity.load(data_dir)
-        facts = {CLUSTER: identity.cluster_id(who.secret), PEER: who.peer}
+        node_identity = identity.load(data_dir)
+        facts = {CLUSTER: identity.cluster_id(node_identity.secret), PEER: node_identity.peer}
         store.found(facts, prepare().writes())
 
 
 def join_cluster(data_dir: Path, secret_file: Path | None) -> None:
-    """Prepare a locked, empty data directory for a node of the cluster that this secret belongs to.
-    A directory that has a store already stays as it is. The node belongs to the cluster from the
-    first heartbeat that it gets (P61)."""
+    """Set up a locked, empty data directory for a new node of the cluster whose secret is in
+    ``secret_file``, or already in ``identity/`` if that is None. A directory that has a cluster is
+    left unchanged. The node becomes part of the cluster when it gets its first heartbeat (P61)."""
     if has_cluster(data_dir):
         return
     identity.adopt(data_dir, secret_file)
-    who = identity.load(data_dir)
+    node_identity = identity.load(data_dir)
     with Store(data_dir, create=True) as store:
-        store.found({CLUSTER: identity.cluster_id(who.secret), PEER: who.peer, JOINED: "yes"})
+        store.found(
+            {
+                CLUSTER: identity.cluster_id(node_identity.secret),
+                PEER: node_identity.peer,
+                JOINED: "yes",
+            }
+        )
 
 
-def _cluster(store: Store, stored: str, secret: bytes) -> str:
-    """The cluster's id. Raises :class:`NotFounded` when the secret belongs to another cluster,
-    since ids never merge (P60)."""
+def _checked_cluster_id(store: Store, stored_id: str, secret: bytes) -> str:
+    """Return the cluster id that is derived from ``secret``. Raises :class:`NotFounded` if it
+    differs from the id in the store, because two clusters must never be merged (P60)."""
     cluster = identity.cluster_id(secret)
-    if stored != cluster:
+    if stored_id != cluster:
         raise NotFounded(
-            f"{store.path} belongs to cluster {stored}, the secret in "
-            f"{identity.DIRECTORY}/{identity.SECRET} to {cluster}; "
+            f"{store.path} belongs to cluster {stored_id}, but the secret in "
+            f"{identity.DIRECTORY}/{identity.SECRET} belongs to {cluster}; "
             "restore the secret that belongs to this store"
         )
     return cluster
 
 
-def _ended(group: BaseExceptionGroup[BaseException]) -> int:
+def _report_failure(group: BaseExceptionGroup[BaseException]) -> int:
     """Report the fault that ended the node, and return the exit code. A fault that the operator can
     fix gets one line. Any other is also logged with its traceback."""
     leaves = list(_leaves(group))
@@ -311,7 +326,7 @@ def _ended(group: BaseExceptionGroup[BaseException]) -> int:
         if isinstance(leaf, sqlite3.Error):
             return refuse(
                 StoreUnusable(
-                    f"the store cannot be written ({leaf}), so nothing may be done: see the disk"
+                    f"the store cannot be written ({leaf}), so the node stops; check its disk"
                 ),
                 1,
             )
@@ -336,7 +351,7 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
 
 
 def refuse(error: BaseException, code: int = 2) -> int:
-    """Print the error as one line, and return ``code``."""
+    """Print the error as one line on standard error, and return the exit code ``code``."""
     text = " ".join(str(error).split()) or type(error).__name__
     sys.stderr.write(f"torpor: {text}\n")
     return code

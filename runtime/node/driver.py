@@ -1,15 +1,15 @@
 """The one task that owns the engine and steps it.
 
-Only ``step`` changes the engine's state, and only this file calls it. Whatever a message says was
-made durable before it is sent: a write that fails ends the process before any effect of its step
-happens (P1, P3). Time is this machine's monotonic clock, read once for each input, never the wall
-clock.
+Only ``step`` changes the engine's state, and only this file calls it. The state on which a message
+relies is durable before the message is sent: a write that fails ends the process before any effect
+of its step happens (P1, P3). Time is this machine's monotonic clock, read once for each input,
+never the wall clock.
 
-Inputs from the whole process wait in one queue. The driver takes all that wait (group commit): it
-steps each one, commits all their writes in one transaction, and only then runs the other
-effects, in the order that :mod:`protocol.effects` gives. While a slow disk holds a commit, inputs
-gather and share the next one. Every input passes :meth:`Driver._step`, which adds the time and
-shows it to the flight recorder."""
+Inputs from the whole process wait in one queue. The driver takes all waiting inputs as one batch
+(group commit): it passes each to ``step``, commits all their writes in one transaction, and only
+then runs the other effects, in the order that :mod:`protocol.effects` gives. While a slow disk
+delays a commit, more inputs accumulate, and share the next commit. Every input passes
+:meth:`Driver._step`, which adds the time and shows it to the flight recorder."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from protocol.inputs import Input, Tick
 from runtime.common.machine import clock
 
 QUEUE: Final = 100_000
-"""The most inputs that may wait. Workers are bounded by their own requests, so only a bug can reach
-this number; then the process ends with an error."""
+"""The maximum number of inputs in the engine's queue. The gateway workers limit their own requests,
+so only a bug can fill the queue. The process then exits with an error."""
 BATCH: Final = 512
-"""Inputs that are stepped before their writes are committed. This bounds the transaction, and how
-long an effect can wait."""
+"""The maximum number of queued inputs that the engine handles before their writes are committed
+together. It limits the size of the transaction, and how long an effect waits for the commit."""
 BATCH_TIME: Final = 10_000
-"""Microseconds of stepping after which other tasks get a turn. The batch goes on afterwards: a slow
-disk needs large ones."""
+"""For how many microseconds the driver runs the engine before it yields to other tasks. It then
+continues the same batch of inputs, because a slow disk needs large batches to keep up."""
 
 log = structlog.stdlib.get_logger("driver")
 
@@ -60,19 +60,21 @@ class EngineFailed(Exception):
 
 
 class QueueFull(Exception):
-    """More than :data:`QUEUE` inputs wait."""
+    """The engine's queue already holds :data:`QUEUE` inputs, and cannot take another."""
 
 
 def monotonic() -> int:
-    """Microseconds on this machine's monotonic clock."""
+    """Return the time of this machine's monotonic clock, in microseconds."""
     return int(clock.monotonic() * 1e6)
 
 
 class Driver:
-    """``run_effects`` does one step's actions, sends, broadcasts and decisions. It never waits, and
-    calls back into the driver only by :meth:`feed`. ``record``, if given, gets every input just
-    after its step, with its effects or its error. ``before_commit``, if given, gets the effects of
-    all steps whose writes are about to be committed."""
+    """Passes queued inputs to the engine, commits their writes, and then runs their other effects.
+
+    ``run_effects`` runs one step's actions, sends its messages and logs its decisions. It never
+    waits, and calls back into the driver only by :meth:`feed`. ``record``, if given, is called
+    after each step with its input, and with its effects or its error. ``before_commit``, if given,
+    is awaited before each commit with the effects of all steps in the batch."""
 
     def __init__(
         self,
@@ -102,9 +104,9 @@ class Driver:
         self._arrived.set()
 
     def offer(self, input: Input) -> bool:
-        """Queue an input from another node, if fewer than half of :data:`QUEUE` wait. So messages
-        of peers never keep out what this machine reports. The protocol copes with a message
-        that is lost. Never waits."""
+        """Queue an input from another node, or drop it and return False if the queue is half full.
+        The other half is kept for this machine's own inputs, and the protocol tolerates lost
+        messages. Never waits."""
         if len(self._waiting) >= QUEUE // 2:
             return False
         self.feed(input)
@@ -114,7 +116,7 @@ class Driver:
         """Drive the engine until cancelled. Raises :class:`EngineFailed`, or :class:`sqlite3.Error`
         when a commit failed; both must end the process."""
         while True:
-            await self._something()
+            await self._wait_for_work()
             batch = await self._step_waiting()
             deadline = self._engine.deadline
             if deadline is not None and self._clock() >= deadline:
@@ -128,7 +130,9 @@ class Driver:
                 self._run_effects(effects)
 
     async def _step_waiting(self) -> list[Effects]:
-        """Step the inputs that wait now. Later ones would delay the effects of these."""
+        """Pass the inputs that are queued now to the engine, at most :data:`BATCH`, and return
+        their effects. Inputs that arrive meanwhile are left for the next batch, so they do not
+        delay this one."""
         batch: list[Effects] = []
         until = self._clock() + BATCH_TIME
         for _ in range(min(len(self._waiting), BATCH)):
@@ -141,7 +145,8 @@ class Driver:
             batch.append(self._step(self._waiting.popleft()))
         return batch
 
-    async def _something(self) -> None:
+    async def _wait_for_work(self) -> None:
+        """Wait until an input is queued, or until the engine's next timer is due."""
         if self._waiting:
             # Let other tasks run: a flood of inputs must not delay heartbeats or the reaping of
             # children.

@@ -1,8 +1,9 @@
 """Runs the engine's effects on the real machine.
 
 The effects of one step begin in the order that :mod:`protocol.effects` gives, and none waits for
-the outcome of the one before. Every outcome returns to the engine as an input, exactly once,
-unless its run has ended before the effect begins. Nothing is decided here.
+the outcome of the one before. Every outcome returns to the engine as an input, exactly once, unless
+the effect concerns a *run* (one start of an rqlited) that has already ended. Nothing is decided
+here.
 
 Each start of an rqlited is one task that ends with exactly one ProcessExited; probes and snapshots
 are tasks that always report. All actions and outcomes are also logged at level ``debug``: the
@@ -46,26 +47,30 @@ from runtime.node.rqlited.tls import server_name
 from runtime.node.workers.workers import GatewayHost
 
 PROBE_TIMEOUT: Final = 5.0
-"""Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that
-as activity."""
+"""The timeout in seconds of a probe, which requests a replica's state from its rqlited. The engine
+treats a probe that times out as activity, so the database does not count as idle."""
 SNAPSHOT_TIMEOUT: Final = 8.0
-"""Seconds for a snapshot, below the engine's ``SNAPSHOT_WINDOW`` (asserted in the tests)."""
+"""The timeout in seconds for rqlited to take a Raft snapshot. A test checks that it is shorter than
+``SNAPSHOT_WINDOW``, for which the engine waits."""
 
 REMOVAL_TIMEOUT: Final = 5.0
-"""Seconds for a change of the Raft configuration, below the engine's ``REBUILD_WINDOW``."""
+"""The timeout in seconds for removing voters from a Raft group. It is shorter than
+``REBUILD_WINDOW``, for which the engine waits."""
 WAKE_CAMPAIGN_CHECK: Final = 0.4
-"""Seconds in place of ``CAMPAIGN_CHECK`` for the election of a wake. That one is slow, because its
-members have just started, and is seldom lost, because they have hibernated with equal logs."""
+"""Seconds that a candidate waits before it checks whether its supporters have voted, in the first
+election after a wake. Other elections use ``CAMPAIGN_CHECK``. The first one is slow, because the
+members have just started, and is seldom lost, because they hibernated with equal logs."""
 READERS: Final = 4
-"""The most replicas that are read at one time to be compared, and the most that are synced."""
+"""How many threads may read replicas at the same time to compute the digests that members compare.
+As many others may sync the files of sealed replicas."""
 
 NAMES_PAGE: Final = 1_000
-"""Names in one answer to a gateway worker."""
+"""The maximum number of database names in one page of a listing for a gateway worker."""
 
 log = structlog.stdlib.get_logger("node")
 _LEVELS: Final = logging.getLogger("node")
-"""Decides whether ``log`` writes a line. structlog needs as long to drop one as the engine needs
-for a step."""
+"""The standard logger behind ``log``. Its level is checked before a debug line is built, because
+structlog takes as long to discard a line as the engine takes for a step."""
 
 
 class Halted(Exception):
@@ -74,11 +79,13 @@ class Halted(Exception):
 
 
 class RolledBack(Halted):
-    """Raised when the data directory has gone back in time (P71). The message is the evidence."""
+    """Raised when the data directory turns out to have been rolled back to an older state, as by
+    the restore of a disk snapshot (P71). The message says how that was detected."""
 
 
 class _Served(NamedTuple):
-    """The fields of a :class:`frames.Gate` that describe its rqlited."""
+    """How gateway workers reach a replica's rqlited and its database file. The fields are copied
+    into each :class:`frames.Gate` for that replica."""
 
     url: str = ""
     file: str = ""
@@ -89,11 +96,20 @@ class _Served(NamedTuple):
 
 
 class Executor:
-    """``feed`` is :meth:`runtime.node.driver.Driver.feed`. ``processes`` is the nursery for rqlited
-    tasks, which outlives the driver's. ``names`` returns a page of an application's databases
-    (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
-    requests with negative numbers, and ``decided`` each decision. ``damaged`` gets the incarnation
-    of a replica that a worker has found damaged, and how."""
+    """Runs the engine's effects, and reports their outcomes to it as inputs.
+
+    Args:
+        feed: Queues an input for the engine (:meth:`runtime.node.driver.Driver.feed`).
+        processes: The nursery for rqlited tasks, which outlives the driver's.
+        names: Returns a page of the names of an application's databases (R35).
+        max_size_of: Returns the size limit of a database in bytes, given its incarnation.
+        give_up: Disposes of the files of a replica that the engine has removed.
+        operator: Gets the engine's responses to operators, whose requests have negative numbers.
+        decided: Gets each decision of the engine.
+        damaged: Gets the incarnation of a replica that a worker has found damaged, and the reason.
+        admitted: Filters the fingerprints of gateways down to those of nodes that the keyring
+            admits.
+    """
 
     def __init__(
         self,
@@ -138,16 +154,18 @@ class Executor:
         self._network = network
         self._admitted = admitted
         self._runs: dict[str, int] = {}
+        """The number of the current run of rqlited, by incarnation."""
         self._scheduled: set[int] = set()
-        """The runs whose tasks have not begun yet, so that the supervisor does not know them."""
+        """The numbers of the runs of rqlited whose tasks are scheduled but have not begun. The
+        supervisor does not know these runs yet."""
         self._served: dict[str, _Served] = {}
-        """Each incarnation's rqlited, as of the last time that it was ready. This is kept here so
-        that no password reaches the engine, or a recording."""
+        """By incarnation, how to reach its rqlited, as of the last time that it became ready. The
+        executor keeps this instead of the engine, so that rqlited's password is never recorded."""
         self._sealed_files = sealed_files.SealedFiles()
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
-        self._do: dict[type, Callable[[Any], object]] = {
+        self._handlers: dict[type, Callable[[Any], object]] = {
             effects.Start: self._start,
             effects.CheckRestore: self._check_restore,
             effects.ExtendWake: partial(gateway.send, None),
@@ -190,34 +208,34 @@ class Executor:
         self.heartbeat: Heartbeat | None = None
         """The last heartbeat that was broadcast."""
 
-    def run_effects(self, wanted: effects.Effects) -> None:
+    def run_effects(self, step_effects: effects.Effects) -> None:
         """Run all effects of one step except its writes, which are durable by now. Raises
         :class:`Halted` when the engine ends this process."""
-        debugs = _LEVELS.isEnabledFor(logging.DEBUG)
-        for action in wanted.actions:
-            if debugs:
+        logs_debug = _LEVELS.isEnabledFor(logging.DEBUG)
+        for action in step_effects.actions:
+            if logs_debug:
                 log.debug("action", **_fields(action))
-            self._do[type(action)](action)
-        for send in wanted.sends:
+            self._handlers[type(action)](action)
+        for send in step_effects.sends:
             kind = type(send.message).__name__
-            if debugs:
+            if logs_debug:
                 log.debug("action", kind=kind, to=send.to)
             self.sent["direct"][kind] += 1
             self._network.send(send.to, send.message)
-        for message in wanted.broadcasts:
+        for message in step_effects.broadcasts:
             kind = type(message).__name__
             self.sent["broadcast"][kind] += 1
             if isinstance(message, Heartbeat):
                 self.heartbeat = message
-            elif debugs:
+            elif logs_debug:
                 log.debug("action", kind=kind, to="all")
             self._network.broadcast(message)
-        for decision in wanted.decisions:
-            render(decision)
+        for decision in step_effects.decisions:
+            _log_decision(decision)
             self._decided(decision)
         if self._halted is not None:
-            # Halt only after the step's messages are sent, because one of them may make a twin stop
-            # too (P63).
+            # Halt only after the step's messages are sent. If a second process runs under this
+            # node's peer id, one of them may make that process stop too (P63).
             raise self._halted
 
     def _halt(self, action: effects.Halt) -> None:
@@ -259,11 +277,11 @@ class Executor:
     # rqlited.
 
     def _start(self, action: effects.Start) -> None:
-        place = self._directories.replica(action.internal, action.incarnation)
-        if self._sealed_files.was_written(place):
-            self._supervisor.note_touch(place, "another program has written to its sealed file")
+        files = self._directories.replica(action.internal, action.incarnation)
+        if self._sealed_files.was_written(files):
+            self._supervisor.note_touch(files, "another program has written to its sealed file")
         # Record the start at once, before the next action reads the state of the sealed file.
-        self._sealed_files.begins(place, self._supervisor.spare)
+        self._sealed_files.begins(files, self._supervisor.spare)
         if action.incarnation in self._served:
             self._gateway.send(None, frames.Restarting(action.incarnation))
         self._scheduled.add(action.run)
@@ -272,14 +290,14 @@ class Executor:
         )
 
     async def _run(self, action: effects.Start) -> None:
-        place = self._directories.replica(action.internal, action.incarnation)
+        files = self._directories.replica(action.internal, action.incarnation)
         self._runs[action.incarnation] = action.run
         ended = Exit(action.run, None, "killed", "before it was started", wal_empty=False)
         try:
             if action.run in self._scheduled:
                 self._scheduled.remove(action.run)
                 with self._ports.reserved(action.incarnation) as (http, raft):
-                    ended = await self._supervise(action, place, http, raft)
+                    ended = await self._supervise(action, files, http, raft)
         except PortsExhausted as error:
             ended = Exit(action.run, None, "port_taken", str(error), wal_empty=False)
         finally:
@@ -288,8 +306,8 @@ class Executor:
             if not self._runs:
                 self._all_ended.set()
                 self._all_ended = trio.Event()
-        if self._sealed_files.release(place):
-            await _delete(place.retained)
+        if self._sealed_files.release(files):
+            await _delete(files.retained)
         self._report(
             inputs.ProcessExited(
                 0,
@@ -303,7 +321,7 @@ class Executor:
         )
 
     async def _supervise(
-        self, action: effects.Start, place: ReplicaFiles, http: int, raft: int
+        self, action: effects.Start, files: ReplicaFiles, http: int, raft: int
     ) -> Exit:
         spec = StartSpec(
             name=action.internal,
@@ -325,14 +343,14 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
-            self._release_copy(place)
+            self._delete_retained_file(files)
             self._served[action.incarnation] = _Served(
                 ready.http_url,
-                str(place.database),
+                str(files.database),
                 spec.replicated,
                 action.run,
                 ready.batches,
-                frames.RaftPort(raft, str(place.tls), server_name(action.incarnation)),
+                frames.RaftPort(raft, str(files.tls), server_name(action.incarnation)),
             )
             self._report(
                 inputs.ProcessReady(
@@ -343,7 +361,7 @@ class Executor:
                     ready.voters,
                     ready.leader,
                     http=http,
-                    file_bytes=place.file_bytes,
+                    file_bytes=files.file_bytes,
                 )
             )
 
@@ -357,7 +375,9 @@ class Executor:
         return await self._supervisor.run(spec, on_ready, progressed, origin, from_history)
 
     async def _from_history(self, action: effects.Start, index: int, path: Path) -> None:
-        """Write the database as of this Raft index of the start's generation to ``path``."""
+        """Rebuild the database from its archived history, as of Raft index ``index`` in the
+        generation that is being started, and write it to ``path``. Raises
+        :class:`OriginMissing`."""
         at = Position(action.generation.number, index)
         # The last writes of an interrupted snapshot are still only in the log.
         with suppress(HistoryError):
@@ -368,7 +388,9 @@ class Executor:
             raise OriginMissing(str(error)) from None
 
     async def _materialize(self, action: effects.Start, path: Path) -> None:
-        """Begin the generation in this node's history, and write its origin to ``path``."""
+        """Write to ``path`` the database contents with which a new Raft group (a *generation*)
+        begins, and record the new generation in this node's history. Raises
+        :class:`OriginMissing`."""
         generation = action.generation
         histories = self._histories
         try:
@@ -381,19 +403,23 @@ class Executor:
         except HistoryError as error:
             raise OriginMissing(str(error)) from None
 
-    def _release_copy(self, place: ReplicaFiles) -> None:
-        if self._sealed_files.release(place):
-            self._processes.start_soon(_delete, place.retained)
+    def _delete_retained_file(self, files: ReplicaFiles) -> None:
+        """Delete the sealed database file that was retained to serve reads while rqlited
+        started."""
+        if self._sealed_files.release(files):
+            self._processes.start_soon(_delete, files.retained)
 
     def _check_restore(self, action: effects.CheckRestore) -> None:
-        place = self._directories.replica(action.internal, action.incarnation)
-        found = self._sealed_files.restoring(place, action.seal)
+        files = self._directories.replica(action.internal, action.incarnation)
+        is_restoring = self._sealed_files.restoring(files, action.seal)
         self._report(
-            inputs.RestoreChecked(0, action.incarnation, action.requester, action.number, found)
+            inputs.RestoreChecked(
+                0, action.incarnation, action.requester, action.number, is_restoring
+            )
         )
 
     async def _probe(self, action: effects.Probe) -> None:
-        seen = await self._supervisor.probe(
+        probe = await self._supervisor.probe(
             action.incarnation,
             strong=action.strong,
             timeout=PROBE_TIMEOUT,
@@ -404,13 +430,13 @@ class Executor:
                 action.incarnation,
                 action.run,
                 action.token,
-                seen.ok,
-                seen.applied_index,
-                seen.leader,
-                seen.voters,
-                seen.error,
-                seen.bytes_to_copy,
-                seen.file_bytes,
+                probe.ok,
+                probe.applied_index,
+                probe.leader,
+                probe.voters,
+                probe.error,
+                probe.bytes_to_copy,
+                probe.file_bytes,
             )
         )
 
@@ -423,15 +449,17 @@ class Executor:
             run.usage.use()
 
     def _on_run(self, task: Callable[[Any, Run], Awaitable[object]], action: Any) -> None:
-        """Begin an effect on a running rqlited. If its run has ended, the engine is about to learn
-        that, and needs no outcome."""
+        """Start ``task`` in the background for the rqlited process that ``action`` names. If that
+        process has ended, do nothing: the engine is about to learn of its exit, and needs no
+        outcome."""
         if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
             self._processes.start_soon(task, action, run)
 
     async def _campaign(self, action: effects.Campaign, run: Run) -> None:
         within = (action.deadline - monotonic()) / 1e6
         if await self._supervisor.campaign(run, within, action.leaders_seen):
-            # Most campaigns are won by then, which saves the connections to the supporters.
+            # Wait before checking the supporters' votes. Most campaigns are won during this wait,
+            # and then no connections to the supporters are needed.
             is_wake = run.sleep_index and not action.leaders_seen
             wait_s = WAKE_CAMPAIGN_CHECK if is_wake else CAMPAIGN_CHECK / 1e6
             await trio.sleep(timeouts.stretched(wait_s))
@@ -440,7 +468,8 @@ class Executor:
             began = trio.current_time()
             if not await self._supervisor.have_voted(run, action.supporters):
                 return
-            # The votes may be on their way, and as slow as these responses were.
+            # The supporters have voted, but their votes may still be in flight. Wait again, and add
+            # the time that the check took, because the votes may be just as slow.
             await trio.sleep(timeouts.stretched(CAMPAIGN_CHECK / 1e6) + trio.current_time() - began)
         self._report(inputs.CampaignEnded(0, action.incarnation, action.token))
 
@@ -465,8 +494,8 @@ class Executor:
         done = await self._supervisor.remove_voters(
             action.incarnation, action.node_ids, REMOVAL_TIMEOUT
         )
-        who = (action.incarnation, action.run, action.epoch)
-        self._report(inputs.VotersRemoved(0, *who, done.ok, done.applied_index, done.error))
+        replica_ids = (action.incarnation, action.run, action.epoch)
+        self._report(inputs.VotersRemoved(0, *replica_ids, done.ok, done.applied_index, done.error))
 
     async def _snapshot(self, action: effects.Snapshot) -> None:
         taken = await self._supervisor.snapshot(action.incarnation, SNAPSHOT_TIMEOUT)
@@ -496,21 +525,21 @@ class Executor:
             digest = b""
             detail = str(error)
             log.warning("replica not compared", database=action.internal, because=detail)
-        who = (action.incarnation, action.run)
-        self._report(inputs.ContentsRead(0, *who, applied, digest, detail))
+        replica_ids = (action.incarnation, action.run)
+        self._report(inputs.ContentsRead(0, *replica_ids, applied, digest, detail))
 
     def _keep_copy(self, action: effects.KeepCopy) -> None:
-        place = self._directories.replica(action.internal, action.incarnation)
-        if (kept := self._sealed_files.keep(place, action.seal)) is not None:
-            self._processes.start_soon(self._store_seal, place, kept)
+        files = self._directories.replica(action.internal, action.incarnation)
+        if (kept := self._sealed_files.keep(files, action.seal)) is not None:
+            self._processes.start_soon(self._store_seal, files, kept)
 
-    async def _store_seal(self, place: ReplicaFiles, kept: sealed_files.Kept) -> None:
+    async def _store_seal(self, files: ReplicaFiles, kept: sealed_files.Kept) -> None:
         try:
-            await threads.run(sealed_files.store, place, kept, limiter=self._syncs)
+            await threads.run(sealed_files.store, files, kept, limiter=self._syncs)
         except OSError as error:
             # The only consequence is that a read will wake the database after a restart of the
             # node.
-            log.info("seal not stored", database=place.name, because=str(error))
+            log.info("seal not stored", database=files.name, because=str(error))
 
     def _terminate(self, action: effects.Terminate) -> None:
         # A slow node can have the start and the stop of one run in the same batch of effects.
@@ -529,16 +558,16 @@ class Executor:
     # History.
 
     async def _archive(self, action: effects.Archive) -> None:
-        who = (action.internal, action.incarnation, action.generation)
+        replica_ids = (action.internal, action.incarnation, action.generation)
         through = action.through
         last_write = 0
         error = ""
         try:
             if action.request:
                 archive = self._archiver.archive_committed
-                through, last_write = await archive(*who, through, action.checkpoint)
+                through, last_write = await archive(*replica_ids, through, action.checkpoint)
             else:
-                await self._archiver.archive(*who, through, action.checkpoint)
+                await self._archiver.archive(*replica_ids, through, action.checkpoint)
         except (HistoryError, OSError) as failure:
             error = str(failure)
         outcome = Position(action.generation, through), error, action.request, last_write
@@ -555,14 +584,14 @@ class Executor:
     def _begin_generation(self, action: effects.BeginGeneration) -> None:
         try:
             self._archiver.begin(action.internal, action.incarnation, action.generation)
-        except OSError as error:  # A bootstrap repeats this step.
+        except OSError as error:  # This is tried again when the replica bootstraps.
             log.warning("generation not begun", database=action.internal, because=str(error))
 
     async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
-        who = (action.internal, action.incarnation, action.generation)
+        replica_ids = (action.internal, action.incarnation, action.generation)
         end = None
         try:
-            end = await self._archiver.log_end(*who)
+            end = await self._archiver.log_end(*replica_ids)
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))
@@ -593,9 +622,11 @@ class Executor:
         self._supervisor.keep_quiet(action.incarnation, quiet=not (action.open or action.handover))
         # A gate opens only after its rqlited is ready, so the empty default is used only for a
         # closed gate.
-        where = self._served.get(action.incarnation, _Served())
-        whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(*whose, action.generation, action.open, *where, handover=action.handover)
+        served = self._served.get(action.incarnation, _Served())
+        database_ids = (action.incarnation, action.app, action.name)
+        gate = frames.Gate(
+            *database_ids, action.generation, action.open, *served, handover=action.handover
+        )
         if action.open and (size := self._max_size_of(action.incarnation)):
             self._gateway.send(action.worker, frames.MaxSize(action.incarnation, size))
         self._gateway.send(action.worker, gate)
@@ -617,19 +648,20 @@ class Executor:
         self._gateway.send(frames.worker_of(action.request), answer)
 
     def _route(self, action: effects.Route) -> None:
-        # A negative number is the request of an operator, who only wanted the database awake.
+        # A request with a negative number comes from an operator, who needs no route, but only a
+        # response that the database is awake.
         if action.request < 0:
             self._operator(effects.Answer(action.request, None, ""))
             return
         self._gateway.send(frames.worker_of(action.request), action)
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
-        known = (action.app, action.name, action.incarnation, action.generation)
-        frame = frames.SealedReplica(*known, hops=action.hops, retry=action.retry)
+        database_ids = (action.app, action.name, action.incarnation, action.generation)
+        frame = frames.SealedReplica(*database_ids, hops=action.hops, retry=action.retry)
         if action.open:
             assert action.seal is not None
-            place = self._directories.replica(action.internal, action.incarnation)
-            frame = self._sealed_files.describe(frame, place, action.seal)
+            files = self._directories.replica(action.internal, action.incarnation)
+            frame = self._sealed_files.describe(frame, files, action.seal)
         self._gateway.send(action.worker, frame)
 
     def _trust_gateways(self, action: effects.TrustGateways) -> None:
@@ -650,9 +682,10 @@ class Executor:
         self._gateway.send(action.worker, action)
 
 
-def render(decision: effects.Decision) -> None:
-    """Log a decision in one line: the event of R60, its fields and the reason. The number of its
-    rule means nothing to an operator, so only the flight recorder keeps that."""
+def _log_decision(decision: effects.Decision) -> None:
+    """Log a decision of the engine as one line, with its event name, its fields and its reason
+    (R60). The number of the protocol rule behind it is left out, because it means nothing to an
+    operator."""
     fields = (("database", decision.database), ("because", decision.because))
     log.info(
         decision.event, **dict(decision.fields), **{name: text for name, text in fields if text}

@@ -1,8 +1,9 @@
-"""Drives the detector of gray failures (:mod:`protocol.cluster.gray_failures`).
+"""Runs the detector of gray failures, which finds nodes that are up but cannot do their work in
+time (:mod:`protocol.cluster.gray_failures`).
 
 Nothing here waits for the disk or for the engine's driver, so a node can report that its disk
-hangs. If the event loop itself blocks on the disk, the last report expires, both at the peers
-and in this node's gateway workers.
+hangs. If the event loop itself blocks on the disk, this node's last health report expires, both at
+the peers and in this node's gateway workers.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
 PROBE_INTERVAL_S: Final = limits.HEALTH_ROUND / 2 / limits.SECOND
-"""The pause between two syncs. It is below a round, so that all nodes notice a fault of shared
-storage before any of them judges itself."""
+"""Seconds between two test syncs of the disk. That is half a round of the detector, so all nodes
+notice a fault of shared storage before any of them compares itself with the others."""
 
 
 class DiskProbe:
@@ -44,7 +45,8 @@ class DiskProbe:
 
     @property
     def unsynced_s(self) -> float:
-        """For how long a sync has been tried without success."""
+        """The seconds for which the probe has been trying to sync without success. It is 0 in the
+        pause after a successful sync."""
         return max(0.0, clock.monotonic() - self._tried_since)
 
     async def run(self) -> None:
@@ -64,8 +66,8 @@ class DiskProbe:
                     os.fdatasync(file.fileno())
                     responded = True
                 except OSError as error:
-                    # A disk that keeps failing counts as one that hangs. But a full one still
-                    # serves reads and deletes, and is a condition of its own (P78).
+                    # A disk that keeps failing counts as one that hangs. A full disk does not,
+                    # because it still serves reads and deletes, and is reported separately (P78).
                     responded = error.errno in (errno.ENOSPC, errno.EDQUOT)
                 if responded:
                     self.last_sync_s = self.unsynced_s
@@ -74,7 +76,8 @@ class DiskProbe:
 
 
 class GrayFailures(Service):
-    """Runs the detector's rounds. ``send`` queues a frame for all gateway workers."""
+    """Checks periodically whether this node or a peer is degraded, such as by a slow disk, and
+    notifies the engine and the gateway workers. ``send`` queues a frame for all workers."""
 
     def __init__(self, node: LocalNode, send: Callable[[Lease], object]) -> None:
         self._node = node
@@ -89,7 +92,8 @@ class GrayFailures(Service):
             await self.run_rounds()
 
     async def run_rounds(self) -> None:
-        """Judge all nodes and report to them, in each round. This does not probe the disk."""
+        """At each interval of the detector, decide which nodes are degraded, and send this node's
+        health report to its peers. Unlike :meth:`run`, this does not start the disk probe."""
         while True:
             await trio.sleep(self.detector.interval / limits.SECOND)
             self._round()
@@ -113,7 +117,8 @@ class GrayFailures(Service):
         self._send(self.lease())
 
     def lease(self) -> Lease:
-        """Return the frame that renews a worker's lease, which carries the verdicts."""
+        """Return the frame that renews a gateway worker's lease on this node. It also lists the
+        degraded nodes, and says until when this node counts as ready for a load balancer."""
         verdicts = self.detector.verdicts
         own = verdicts.get(self._node.peer)
         return Lease(
@@ -125,8 +130,8 @@ class GrayFailures(Service):
         )
 
     def problems(self) -> list[Finding]:
-        """Report a disk that hangs. The engine cannot, because it waits for that disk, and an only
-        node has no peer that would."""
+        """Return a finding if this node's disk hangs. The engine cannot report that, because it
+        waits for the same disk, and in a cluster of one node there is no peer to report it."""
         seconds = self._disk.unsynced_s
         if seconds * limits.SECOND < limits.HUNG_SYNC:
             return []

@@ -30,8 +30,8 @@ class Housekeeping(Service):
         directories = self.directories
         while True:
             try:
-                # Name the databases of which this node is a member, because their data no longer
-                # counts as a replica if the Raft log is missing.
+                # Pass the databases of which this node is a member. For those, a directory counts
+                # as a replica only if it still has its Raft log.
                 members = frozenset(self.node.state.replicas)
                 self.node.feed(DataFound(0, tuple(await threads.run(directories.marked, members))))
                 await threads.run(uploads.sweep, directories.data_dir / uploads.DIRECTORY)

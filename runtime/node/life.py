@@ -1,16 +1,16 @@
-"""The life of a node's process, from its first clean-up to its ordered end.
+"""Runs a node's process, from the clean-up at its start to its orderly shutdown.
 
 No rqlited of this node may run when the engine boots, so those that an earlier process left are
-ended first. The end is in order, and takes at most 15 s. The node fails ``/readyz`` and hands its
-leaders over, while it still serves. Then it takes no new request, those in flight end, every
-rqlited is stopped, and nothing is left behind.
+ended first. The shutdown takes at most 15 s. The node fails ``/readyz`` and hands its leaders over,
+while it still serves. Then it takes no new request, those in flight end, every rqlited is stopped,
+and nothing is left behind.
 
     processes (nursery: rqlited tasks, which outlive everything else)
       control (nursery: driver, gateway, network, the operator's socket, the features' services)
 
-When control ends, by a signal or by a fault, no input is stepped any more. So the engine does not
-take the exits of the last children for crashes: their databases stay *active* on the disk, and the
-next start brings them up again."""
+When the nursery ``control`` ends, by a signal or by a fault, the engine gets no more inputs. So it
+does not mistake the exits of the remaining rqlited processes for crashes: their databases stay
+*active* on the disk, and the next start brings them up again."""
 
 from __future__ import annotations
 
@@ -41,20 +41,24 @@ STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's
 pid, peer id, gateway address and own addresses."""
 PREPARATION: Final = 10.0
-"""Seconds for which a stopping node may still serve. The engine needs less for its handovers,
-unless the disk hangs."""
+"""The most seconds for which a stopping node keeps serving, while it hands its Raft leaderships to
+other nodes. The handovers take less time than this, unless the disk hangs."""
 CLIENTS: Final = 3.0
-"""Seconds of that time for the requests in flight, once the load balancer sends no more."""
+"""Seconds for which a stopping node waits for the requests in flight, once the load balancer sends
+no more. They count towards :data:`PREPARATION`."""
 STOP: Final = 1.5
-"""Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. The Raft logs survive a
-SIGKILL; only a seal does not."""
+"""Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. A killed rqlited loses
+nothing from its Raft log, but its replica is left without a seal."""
 FLUSH: Final = 1.0
-"""Seconds for the services to finish, for example for the last writes to reach the bucket."""
+"""Seconds for which a stopping node lets its services finish their work, such as uploading the last
+writes to the bucket."""
 POLL: Final = 0.02
-"""Seconds between two checks of the state of a stopping engine, which has no callback."""
+"""Seconds between two checks of whether the engine has finished preparing for the shutdown. It is
+polled because it has no callback for that."""
 WITNESS: Final = 5.0
-"""Seconds for which a start waits for the bucket to show whether the data directory has gone back
-in time (P71). Afterwards the node serves, but writes nothing to the bucket until it knows."""
+"""Seconds for which a starting node waits to learn from the backup bucket whether its data
+directory was rolled back to an older state (P71). After this time the node serves anyway, but
+writes nothing to the bucket until it has the result."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -86,7 +90,7 @@ class Stop:
 
     @contextlib.asynccontextmanager
     async def receiving(self) -> AsyncGenerator[Stop]:
-        """Take the signals while this context lasts."""
+        """Handle SIGTERM, SIGINT and SIGHUP while the block runs."""
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._receive, signals)
@@ -104,24 +108,26 @@ class Stop:
             (self.hurried if self.requested.is_set() else self.requested).set()
 
 
-async def live(means: Prerequisites) -> None:
-    """Run until SIGTERM or SIGINT. Raises :class:`OrphanUnstoppable`;
-    :class:`runtime.node.execute.Halted` when the engine ended the node, after an ordered end; and
-    any error after which a node must not go on (:meth:`runtime.node.driver.Driver.run`)."""
+async def live(prerequisites: Prerequisites) -> None:
+    """Run a node until SIGTERM or SIGINT, and then shut it down.
+
+    Raises :class:`OrphanUnstoppable` if an rqlited of an earlier process cannot be stopped. If the
+    engine halts the node, :class:`runtime.node.execute.Halted` is raised after the shutdown. The
+    errors of :meth:`runtime.node.driver.Driver.run` end the node too, and are passed on."""
     async with (
-        Stop(means.directories.data_dir).receiving() as stop,
+        Stop(prerequisites.directories.data_dir).receiving() as stop,
         trio.open_nursery() as processes,
     ):
-        parts = await assemble(means, processes, stop.halt)
-        await _sweep(parts.supervisor)
+        parts = await assemble(prerequisites, processes, stop.halt)
+        await _stop_orphans(parts.supervisor)
         if parts.bucket is not None:
             with trio.move_on_after(WITNESS):
                 await parts.bucket.check_store()
         if stop.halted is None:
             with short_pauses(lambda: len(parts.node.state.records)):
-                await _serve(means, parts, stop)
+                await _serve(prerequisites, parts, stop)
         with trio.CancelScope() as scope:
-            processes.start_soon(_hurry, stop, scope)
+            processes.start_soon(_cancel_when_hurried, stop, scope)
             await parts.executor.stop_all(STOP)
         processes.cancel_scope.cancel()
     log.info("stopped")
@@ -129,7 +135,7 @@ async def live(means: Prerequisites) -> None:
         raise stop.halted
 
 
-async def _sweep(supervisor: Supervisor) -> None:
+async def _stop_orphans(supervisor: Supervisor) -> None:
     for orphan in await supervisor.sweep_orphans():
         log.warning(
             "orphan stopped", database=orphan.name, incarnation=orphan.incarnation, pid=orphan.pid
@@ -138,33 +144,33 @@ async def _sweep(supervisor: Supervisor) -> None:
             raise OrphanUnstoppable(
                 f"rqlited (pid {orphan.pid}) of {orphan.name} is left from an earlier "
                 "run and cannot be stopped; "
-                "see what holds it (a hanging disk?), end it, and start again"
+                "check whether a disk hangs, end that process, and start the node again"
             )
 
 
-async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
+async def _serve(prerequisites: Prerequisites, parts: Parts, stop: Stop) -> None:
     recording = contextlib.nullcontext() if parts.recorder is None else parts.recorder.running()
-    status = means.directories.data_dir / STATUS
+    status = prerequisites.directories.data_dir / STATUS
     async with recording, trio.open_nursery() as control:
         # libp2p takes a second to load. It does so in a thread while the gateway's workers start,
         # so no query waits for it.
         serving = trio.Event()
-        control.start_soon(_open_network, control, means, parts, serving)
+        control.start_soon(_open_network, control, prerequisites, parts, serving)
         # Start the gateway first, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
-        _log_start(means, parts)
+        _log_start(prerequisites, parts)
         control.start_soon(_drive, parts, stop)
         await control.start(parts.control.run)
         for service in parts.node.services:
             control.start_soon(service.run)
         announcing = trio.CancelScope()
-        control.start_soon(_announce, means, parts, serving, announcing)
-        stop.hung_up = lambda: control.start_soon(_restart, parts)
+        control.start_soon(_announce, prerequisites, parts, serving, announcing)
+        stop.hung_up = lambda: control.start_soon(_restart_workers, parts)
         await stop.requested.wait()
         announcing.cancel()
         stop.hung_up = lambda: None
         with trio.CancelScope() as scope:
-            control.start_soon(_hurry, stop, scope)
+            control.start_soon(_cancel_when_hurried, stop, scope)
             # The driver still runs unless it has halted, since requests in flight wait for it.
             with trio.move_on_after(PREPARATION):
                 await _prepare_exit(parts, stop)
@@ -177,7 +183,8 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
 
 
 async def _prepare_exit(parts: Parts, stop: Stop) -> None:
-    """Move the node's clients and leaders elsewhere (:mod:`protocol.dispatch.shutdown`)."""
+    """Before a shutdown, wait until the engine has handed this node's Raft leaderships to other
+    nodes (:mod:`protocol.dispatch.shutdown`), and then for the requests in flight."""
     state = parts.node.state
     is_announced = False
     parts.driver.feed(Stopping(0))
@@ -191,17 +198,18 @@ async def _prepare_exit(parts: Parts, stop: Stop) -> None:
 
 
 async def _announce(
-    means: Prerequisites, parts: Parts, serving: trio.Event, scope: trio.CancelScope
+    prerequisites: Prerequisites, parts: Parts, serving: trio.Event, scope: trio.CancelScope
 ) -> None:
-    """Report that the node serves, once that is proven. Raises ``GatewayFailed``, which ends the
-    node."""
+    """Check that the gateway responds, then write ``node.json``, print that the node serves, and
+    set ``serving``. Raises ``GatewayFailed``, which ends the node."""
     with scope:
         await parts.gateway.check()
-        _publish(means, parts)
+        _write_status_file(prerequisites, parts)
         # Print this line on standard output, because the program that started the node waits for
         # it, and the logs may go anywhere.
         _print(
-            f"serving {parts.gateway.url} (pid {os.getpid()}, data {means.directories.data_dir})"
+            f"serving {parts.gateway.url} (pid {os.getpid()}, "
+            f"data {prerequisites.directories.data_dir})"
         )
         serving.set()
 
@@ -213,44 +221,45 @@ async def _drive(parts: Parts, stop: Stop) -> None:
         stop.halt(halted)
 
 
-async def _restart(parts: Parts) -> None:
+async def _restart_workers(parts: Parts) -> None:
     try:
         await parts.gateway.restart()
     except NotRestarted as failed:
         log.warning("gateway workers not restarted", because=str(failed))
 
 
-def _log_start(means: Prerequisites, parts: Parts) -> None:
+def _log_start(prerequisites: Prerequisites, parts: Parts) -> None:
     log.info(
         "node starts",
-        cluster=means.cluster,
+        cluster=prerequisites.cluster,
         advertised=parts.node.state.config.host,
-        rqlited=str(means.binary.path),
-        rqlite_version=means.binary.version,
-        confinement=means.walls.description,
+        rqlited=str(prerequisites.binary.path),
+        rqlite_version=prerequisites.binary.version,
+        confinement=prerequisites.confinement.description,
     )
     wanted = parts.node.state.config.replication_factor
     # A node that has just joined has yet to learn how many nodes there are.
-    joining = means.joined and parts.known == 1
+    joining = prerequisites.joined and parts.known == 1
     if parts.known < wanted and not joining:
         log.warning(
             "too few nodes for new databases",
-            because=f"database.replication_factor is {wanted}, {parts.known} known yet: "
-            "creations will fail until more join",
+            because=f"database.replication_factor is {wanted}, but the number of known nodes is "
+            f"{parts.known}: creations will fail until more join",
         )
 
 
 async def _open_network(
-    control: trio.Nursery, means: Prerequisites, parts: Parts, serving: trio.Event
+    control: trio.Nursery, prerequisites: Prerequisites, parts: Parts, serving: trio.Event
 ) -> None:
     await control.start(parts.node.network.run)
-    # If a taken port keeps the node from serving, it reports only that.
+    # Print nothing until the gateway serves, so that a node that fails on a taken port prints only
+    # that error.
     await serving.wait()
     if parts.joins is not None:
         control.start_soon(parts.joins.run)
     # All ports are open now. systemd must not wait for the sync with other nodes, because their
     # machines may be started only after this one.
-    systemd.notify_started(means.notify_socket)
+    systemd.notify_started(prerequisites.notify_socket)
     log.info("listening for other nodes", addresses=parts.node.state.config.addresses)
     _print(
         "other nodes reach this one by discovery.bootstrap_peers: "
@@ -258,13 +267,16 @@ async def _open_network(
     )
     while parts.node.state.syncing:  # noqa: ASYNC110 (the engine has no callback)
         await trio.sleep(0.1)
-    _print("this node is ready" + (f"\n{_instructions(means, parts)}" if means.invites else ""))
+    _print(
+        "this node is ready"
+        + (f"\n{_join_instructions(prerequisites, parts)}" if prerequisites.invites else "")
+    )
 
 
-def _instructions(means: Prerequisites, parts: Parts) -> str:
+def _join_instructions(prerequisites: Prerequisites, parts: Parts) -> str:
     gateway = Address(parts.node.state.config.host, int(parts.gateway.url.rpartition(":")[2]))
-    made = parts.joins.invitation() if parts.joins else None
-    return instructions(means.settings, parts.ca, made, gateway)
+    invitation = parts.joins.invitation() if parts.joins else None
+    return instructions(prerequisites.settings, parts.ca, invitation, gateway)
 
 
 def _print(text: str) -> None:
@@ -272,18 +284,21 @@ def _print(text: str) -> None:
     sys.stdout.flush()
 
 
-def _publish(means: Prerequisites, parts: Parts) -> None:
+def _write_status_file(prerequisites: Prerequisites, parts: Parts) -> None:
     facts = {
         "pid": os.getpid(),
-        "node_id": means.identity.peer,
-        "cluster": means.cluster,
+        "node_id": prerequisites.identity.peer,
+        "cluster": prerequisites.cluster,
         "gateway": parts.gateway.url,
         "addresses": parts.node.state.config.addresses,
     }
-    # A loss costs nothing, because the file describes this process, and each start replaces it.
-    write_atomic(means.directories.data_dir / STATUS, json.dumps(facts).encode(), durable=False)
+    # The file needs no sync, because it only describes this process, and each start replaces it.
+    write_atomic(
+        prerequisites.directories.data_dir / STATUS, json.dumps(facts).encode(), durable=False
+    )
 
 
-async def _hurry(stop: Stop, scope: trio.CancelScope) -> None:
+async def _cancel_when_hurried(stop: Stop, scope: trio.CancelScope) -> None:
+    """Cancel ``scope`` at the second SIGTERM or SIGINT, which skips a step of the shutdown."""
     await stop.hurried.wait()
     scope.cancel()

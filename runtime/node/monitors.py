@@ -1,4 +1,5 @@
-"""Runs the monitors of the rqlited processes and of what they need, and reports what they find."""
+"""Runs the monitors that check the rqlited processes, their files, the disk and the peers' ports,
+and reports the problems that they find."""
 
 from __future__ import annotations
 
@@ -37,7 +38,8 @@ class Monitors(Service):
     """All monitors of one node.
 
     Args:
-        origin_size: See :meth:`runtime.node.history.service.Histories.origin_size`.
+        origin_size: Estimates the bytes of a database that has not run on this node yet. See
+            :meth:`runtime.node.history.service.Histories.origin_size`.
     """
 
     def __init__(
@@ -86,7 +88,7 @@ class Monitors(Service):
             on_room,
             lambda: self.sizes.total,
         )
-        self._others = (
+        self._other_monitors = (
             LogMonitor(supervisor, gateway.snapshots.unpinned),
             DeletedFilesMonitor(supervisor),
             ReplicationMonitor(supervisor),
@@ -97,13 +99,20 @@ class Monitors(Service):
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            for monitor in (self.damage, self.sizes, self._stalls, self._bounds, *self._others):
+            for monitor in (
+                self.damage,
+                self.sizes,
+                self._stalls,
+                self._bounds,
+                *self._other_monitors,
+            ):
                 nursery.start_soon(monitor.run)
             nursery.start_soon(self._restrict_growth)
 
     async def _restrict_growth(self) -> None:
-        """Notify the workers of the databases that need the reserve of another member. A leader
-        with room would otherwise fill its followers' disks, and lose its quorum for reads too."""
+        """Keep the gateway workers notified of the databases that have no quorum without members
+        that are short of disk, so that those databases cannot grow. A leader that has free space
+        would otherwise fill its followers' disks, and then lose its quorum even for reads."""
         state = self._state
         sent = ShortOfDisk()
         while True:
@@ -121,27 +130,29 @@ class Monitors(Service):
                 self._gateway.restrict(sent)
 
     def problems(self) -> list[Finding]:
-        found: list[Finding] = []
+        findings: list[Finding] = []
         for incarnation, stall in self._stalls.found().items():
             process = f"The rqlited of {self._name(incarnation)} (pid {stall.pid})"
             summary = f"{process} is stalled for {stall.seconds:.0f} s"
             detail = "It survives SIGKILL." if stall.killed else "It is about to be restarted."
-            found.append(Finding("warning", "stalled", summary, detail))
-        if damaged := self._first_of(self._supervisor.recently_damaged()):
+            findings.append(Finding("warning", "stalled", summary, detail))
+        if damaged := self._summarize_names(self._supervisor.recently_damaged()):
             summary = f"The replica of {damaged} needed a repair within the last hour"
             detail = "Check the disk, and search the node's log for `replica damaged`."
-            found.append(Finding("warning", "replica-damaged", summary, detail))
-        if touched := self._first_of(self._supervisor.recently_touched()):
+            findings.append(Finding("warning", "replica-damaged", summary, detail))
+        if touched := self._summarize_names(self._supervisor.recently_touched()):
             summary = f"Another program has opened the files of {touched} within the last hour"
             detail = (
                 "Keep backup tools and sqlite3 out of the data directory. For a safe copy, use "
                 "`torpor export`, or the backups in a bucket."
             )
-            found.append(Finding("warning", "replica-touched", summary, detail))
+            findings.append(Finding("warning", "replica-touched", summary, detail))
         if self._bounds.shortage:
             detail = "It is too full to wake a database." if self._state.disk_exhausted else ""
-            found.append(Finding("critical", "disk-full", self._bounds.shortage, detail))
-        return found + [Finding("warning", "quota-reached", text) for text in self._full()]
+            findings.append(Finding("critical", "disk-full", self._bounds.shortage, detail))
+        return findings + [
+            Finding("warning", "quota-reached", text) for text in self._size_limits_reached()
+        ]
 
     def status_fields(self) -> dict[str, Any]:
         return {
@@ -150,19 +161,19 @@ class Monitors(Service):
                 for incarnation, stall in self._stalls.found().items()
             ],
             "shortage": self._bounds.shortage,
-            "full": self._full(),
+            "full": self._size_limits_reached(),
         }
 
     def metrics(self) -> dict[str, Any]:
         return {"writes_refused": int(bool(self._bounds.shortage))}
 
-    def _first_of(self, incarnations: list[str]) -> str:
-        """Name the first of these databases that still exists, and count the others. The result is
-        empty if none exists."""
+    def _summarize_names(self, incarnations: list[str]) -> str:
+        """Return a text such as ``app/users and 2 more`` for those of these databases that still
+        exist. It is empty if none exists."""
         names = [self._name(each) for each in incarnations if each in self._state.records]
         return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
 
-    def _full(self) -> list[str]:
+    def _size_limits_reached(self) -> list[str]:
         """Return a sentence for each database and application that has reached its size limit."""
         databases = [
             f"{self._name(incarnation)} holds as much as its size limit allows"

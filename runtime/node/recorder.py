@@ -4,11 +4,11 @@ With them the simulator replays whatever happened, byte for byte (``python -m si
 Recording never stops the node, neither on a slow disk nor on a full one. The files hold no secret,
 since no input or effect does. The ring never grows beyond its bound.
 
-The driver makes the bytes of each step and queues them (:meth:`Recorder.record`). A task writes the
-queue once a second, in a thread. The rest is written when the node ends, also after a failure of
-the engine. A killed node loses its last second; a power cut loses what the system had not written
-yet, since nothing waits for an fsync. If steps had to be left out, the next segment says that it
-follows none.
+The driver encodes each step and queues the bytes (:meth:`Recorder.record`). A task writes the queue
+once a second, in a thread. The rest is written when the node ends, also after a failure of the
+engine. A killed node loses its last second; a power cut loses what the system had not written yet,
+since nothing waits for an fsync. If steps had to be left out, the header of the next file (a
+*segment*) says that it does not continue an earlier one.
 
 A large state is encoded by a child process (:mod:`runtime.node.checkpoints`). Until that is done,
 steps wait in memory, since each frame is chained to the checkpoint before it. If the checkpoint is
@@ -42,77 +42,85 @@ from runtime.node.driver import monotonic
 DIRECTORY: Final = "recorder"
 """The name of the recorder's folder in the data directory."""
 FLUSH_EVERY: Final = 1.0
-"""Seconds between two writes, which is what a killed node may lose."""
+"""Seconds between two writes of the recorded steps to the disk. A node that is killed loses the
+steps since the last write."""
 LAST_FLUSH: Final = 2.0
-"""Seconds that a node's end waits for a disk that hangs."""
+"""The most seconds for which a stopping node waits for its last recorded steps to be written, in
+case the disk hangs."""
 WAITING: Final = 32 << 20
-"""Bytes that may wait for a disk that hangs. Beyond them steps are left out."""
+"""The most bytes of recorded steps that may wait in memory to be written. If more accumulate, as
+when the disk hangs, recording pauses."""
 SEGMENTS: Final = 8
-"""The size of the ring, as a multiple of ``recorder.segment_bytes``."""
+"""The limit on the total size of the recorder's files, as a multiple of the setting
+``recorder.segment_bytes``."""
 FILES: Final = 1_000
-"""The most segments that are kept, however small they are: each restart of a node makes a new
-one."""
+"""The maximum number of segment files that are kept, however small they are. It is needed because
+each restart of a node begins a new file."""
 PAUSE: Final = 60_000_000
 """Microseconds after a failure until recording is tried again."""
 INLINE: Final = 200
-"""A state with at most so many records, names and keys is encoded in the control loop. That takes
-about as long as a fork."""
+"""If the engine's state has at most this many records, names and keys, its checkpoint is encoded on
+the event loop instead of in a forked child. That takes about as long as a fork."""
 SLICE: Final = 1 << 20
-"""Bytes of waiting steps that are framed in one turn of the loop."""
+"""How many bytes of the steps that have waited for a checkpoint are added to a segment before the
+recorder yields to other tasks."""
 
 log = structlog.stdlib.get_logger("recorder")
 
 
 class Ring:
-    """The files ``NNNNNN.rec``. The oldest are deleted, so that all together never exceed ``most``
-    bytes. The given bytes are written in order, whichever thread writes them."""
+    """The recorder's segment files, ``NNNNNN.rec``. The oldest are deleted so that their total size
+    never exceeds ``max_bytes``. Queued bytes are written in order, whichever thread writes them."""
 
-    def __init__(self, directory: Path, most: int) -> None:
+    def __init__(self, directory: Path, max_bytes: int) -> None:
         self._directory = directory
-        self._most = most
+        self._max_bytes = max_bytes
         self._sizes: dict[int, int] = {}
         self._number = 0
         self._descriptor = -1
-        self._given: deque[tuple[int, bytes]] = deque()
+        self._unwritten: deque[tuple[int, bytes]] = deque()
         self._draining = threading.Lock()
         self.written = 0
         self.failure: OSError | None = None
-        """The error of a thread that could not write. Nothing is written until :meth:`forgive`."""
+        """The error of the last write, if it failed. Nothing more is written until
+        :meth:`clear_failure` is called."""
 
     def prepare(self) -> int:
-        """Inspect the files of earlier processes, without changing any. Returns the newest number,
-        or 0."""
-        found = [
+        """Read the sizes of the segment files that earlier processes have left, without changing
+        them. Returns the highest segment number, or 0 if there is no file."""
+        sizes = [
             (int(path.stem), path.stat().st_size)
             for path in self._directory.glob("*.rec")
             if path.stem.isdigit()
         ]
-        self._sizes = dict(sorted(found))
+        self._sizes = dict(sorted(sizes))
         return max(self._sizes, default=0)
 
     def path(self, number: int) -> Path:
         return self._directory / f"{number:06d}.rec"
 
-    def give(self, number: int, data: bytes) -> None:
-        """Add bytes to the end of a segment. The first ones create it."""
-        self._given.append((number, data))
+    def enqueue(self, number: int, data: bytes) -> None:
+        """Queue ``data`` to be appended to the segment ``number``. :meth:`drain` writes it, and
+        creates the segment's file if these are its first bytes."""
+        self._unwritten.append((number, data))
 
     def drain(self) -> None:
-        """Write everything that was given. Raises nothing: see :attr:`failure`."""
+        """Write all queued bytes to their files. This blocks. An OSError is not raised, but stored
+        in :attr:`failure`."""
         with self._draining:
             try:
-                while self._given and self.failure is None:
-                    number, data = self._given.popleft()
+                while self._unwritten and self.failure is None:
+                    number, data = self._unwritten.popleft()
                     self._write(number, data)
                     self.written += len(data)
             except OSError as error:
                 self.failure = error
                 self.close()
 
-    def forgive(self) -> None:
+    def clear_failure(self) -> None:
         """Clear the failure and drop the bytes that could not be written, so that writing resumes
         with the next segment."""
-        self._given.clear()
+        self._unwritten.clear()
         self.failure = None
 
     def close(self) -> None:
@@ -138,7 +146,7 @@ class Ring:
 
     def _make_room(self, size: int, files: int) -> None:
         for number in list(self._sizes):
-            if len(self._sizes) <= files and sum(self._sizes.values()) + size <= self._most:
+            if len(self._sizes) <= files and sum(self._sizes.values()) + size <= self._max_bytes:
                 break
             if self._descriptor < 0 or number != self._number:
                 self.path(number).unlink(missing_ok=True)
@@ -147,8 +155,9 @@ class Ring:
 
 @define
 class _NextSegment:
-    """A segment whose checkpoint is being encoded, and the payloads of the steps that wait for it.
-    ``checkpoint`` is None once it is written, and only these steps are left."""
+    """A new segment that cannot be written until its checkpoint is encoded. ``steps`` holds the
+    steps that were recorded meanwhile, and ``size`` their bytes. ``checkpoint`` becomes None once
+    the encoding has ended, and only these steps remain to be written."""
 
     header: recording.Header
     checkpoint: ForkedCheckpoint | None
@@ -172,8 +181,8 @@ class Recorder:
     ) -> None:
         self._engine = engine
         self._segment_bytes = segment_bytes
-        self._most = segment_bytes * segments
-        self._ring = Ring(directory, self._most)
+        self._max_bytes = segment_bytes * segments
+        self._ring = Ring(directory, self._max_bytes)
         self._clock = clock
         self._version = _version()
         self._writer: recording.Writer | None = None
@@ -182,7 +191,7 @@ class Recorder:
         self._size = 0
         self._limit = segment_bytes
         self._queue: list[bytes] = []
-        """Bytes of the segment ``_number`` that the ring does not have yet."""
+        """The bytes of the current segment that have not been passed to the ring of files yet."""
         self._queued = 0
         self._resume_at = 0
         self.steps = 0
@@ -192,31 +201,31 @@ class Recorder:
 
     @asynccontextmanager
     async def running(self) -> AsyncGenerator[None]:
-        """Record while this context lasts. It begins before the engine's first step, and writes
-        nothing until that step is done."""
+        """Write the recorded steps to the disk while the block runs. Enter the block before the
+        engine's first step. No file is created until that step has been recorded."""
         self._number = self._ring.prepare()
         self._begin(follows=0)
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._now_and_then)
+                nursery.start_soon(self._flush_periodically)
                 yield
                 nursery.cancel_scope.cancel()
         finally:
             self._finish_checkpoint()
             self._cancel_checkpoint()
-            self._release(WAITING)
-            self._give()
+            self._add_waiting_steps(WAITING)
+            self._pass_to_ring()
             with trio.move_on_after(LAST_FLUSH, shield=True) as scope:
                 await threads.run(self._ring.drain, abandon_on_cancel=True)
             if scope.cancelled_caught:
                 log.warning(
                     "flight recorder lost its end",
-                    because=f"the disk took nothing within {LAST_FLUSH:g} s",
+                    because=f"the last write did not finish within {LAST_FLUSH:g} s",
                 )
             else:
                 self._ring.close()
             if self._ring.failure is not None:
-                self._stop(str(self._ring.failure))
+                self._pause(str(self._ring.failure))
             if self.steps:
                 step_us = round(self.spent / self.steps / 1e3, 1)
                 left_out = self.left_out
@@ -229,18 +238,18 @@ class Recorder:
                     us_a_step=step_us,
                 )
 
-    def record(self, given: Input, outcome: Effects | Exception) -> None:
+    def record(self, step_input: Input, outcome: Effects | Exception) -> None:
         """Record one step of the engine, just after it. Never waits for the disk."""
         began = time.perf_counter_ns()
         if self._ring.failure is not None:
-            self._stop(str(self._ring.failure))
+            self._pause(str(self._ring.failure))
         if self._writer is None and self._next is None:
             self.left_out += 1
             if self._clock() >= self._resume_at and not isinstance(outcome, Exception):
                 self._begin(follows=0)
             return
         # A large step is compressed at once, so that it takes less room if it has to wait.
-        if not self._add(recording.packed(recording.step_as_bytes(given, outcome))):
+        if not self._add(recording.packed(recording.step_as_bytes(step_input, outcome))):
             self.left_out += 1
             return
         self.steps += 1
@@ -248,18 +257,19 @@ class Recorder:
             self._begin(follows=self._number)
         self.spent += time.perf_counter_ns() - began
 
-    async def _now_and_then(self) -> None:
+    async def _flush_periodically(self) -> None:
         while True:
             self._finish_checkpoint()
-            while self._release(SLICE):
-                self._give()
+            while self._add_waiting_steps(SLICE):
+                self._pass_to_ring()
                 await trio.lowlevel.checkpoint()
-            self._give()
+            self._pass_to_ring()
             await threads.run(self._ring.drain, abandon_on_cancel=True)
             await timeouts.sleep_until_poll(FLUSH_EVERY)
 
     def _begin(self, *, follows: int) -> None:
-        """Begin a segment with the engine's state as it is now."""
+        """Begin a new segment with a checkpoint of the engine's present state. ``follows`` is the
+        number of the segment that it continues without a gap, or 0 if there is none."""
         header = recording.Header(
             recording.SHAPE, self._version, wall_ns() // 1_000, self._clock(), follows
         )
@@ -270,8 +280,8 @@ class Recorder:
         try:
             self._next = _NextSegment(header, ForkedCheckpoint(self._engine))
         except OSError as error:
-            self._give()
-            self._stop(f"no process can be started to encode the state: {error}")
+            self._pass_to_ring()
+            self._pause(f"no process can be started to encode the state: {error}")
 
     def _finish_checkpoint(self, *, wait: bool = False) -> None:
         if (segment := self._next) is None or segment.checkpoint is None:
@@ -280,9 +290,9 @@ class Recorder:
             state = segment.checkpoint.result(wait=wait)
         except OSError as error:
             segment.checkpoint = None
-            self._release(WAITING)
-            self._give()
-            self._stop(str(error))
+            self._add_waiting_steps(WAITING)
+            self._pass_to_ring()
+            self._pause(str(error))
             return
         if state is not None:
             segment.checkpoint = None
@@ -293,29 +303,30 @@ class Recorder:
             self._next.checkpoint.cancel()
             self._next.checkpoint = None
 
-    def _release(self, most: int) -> bool:
-        """Add about ``most`` bytes of the steps that waited to the current segment, if there is
-        one. Returns whether it should be called again."""
+    def _add_waiting_steps(self, max_bytes: int) -> bool:
+        """Move about ``max_bytes`` of the steps that have waited for a checkpoint into the current
+        segment. Returns True if more steps can be moved, so that the caller should call it
+        again."""
         while (segment := self._next) is not None and segment.checkpoint is None:
             if not segment.steps:
                 self._next = None
-            elif most < 0:
+            elif max_bytes < 0:
                 return True
             else:
                 step = segment.steps.popleft()
                 segment.size -= len(step)
-                most -= len(step)
+                max_bytes -= len(step)
                 if self._writer is None or not self._append(self._writer.frame(step)):
                     self.steps -= 1
                     self.left_out += 1
         return False
 
     def _open(self, header: recording.Header, state: bytes) -> None:
-        self._give()
+        self._pass_to_ring()
         # At most half of a segment is its checkpoint, and at most half of the ring is one segment.
-        self._limit = min(max(self._segment_bytes, 2 * len(state)), self._most // 2)
+        self._limit = min(max(self._segment_bytes, 2 * len(state)), self._max_bytes // 2)
         if 2 * len(state) > self._limit:
-            self._stop(
+            self._pause(
                 f"the engine's state has {len(state)} bytes: set recorder.segment_bytes to "
                 f"{(len(state) >> 20) + 1}MiB"
             )
@@ -331,9 +342,9 @@ class Recorder:
         if self._next is None:
             return self._writer is not None and self._append(self._writer.frame(step))
         self._next.size += len(step)
-        if self._next.size > min(WAITING, self._most // 2):
-            self._give()
-            self._stop(f"{self._next.size} bytes wait for a checkpoint")
+        if self._next.size > min(WAITING, self._max_bytes // 2):
+            self._pass_to_ring()
+            self._pause(f"{self._next.size} bytes wait for a checkpoint")
             return False
         self._next.steps.append(step)
         return True
@@ -341,25 +352,26 @@ class Recorder:
     def _append(self, data: bytes) -> bool:
         """Queue bytes for the current segment. Returns False, and pauses recording, if they are too
         large or too much already waits for the disk."""
-        if len(data) > min(self._most // 2, self._most - self._size):
-            self._give()
-            self._stop(f"one step has {len(data)} bytes")
+        if len(data) > min(self._max_bytes // 2, self._max_bytes - self._size):
+            self._pass_to_ring()
+            self._pause(f"one step has {len(data)} bytes")
             return False
         self._queue.append(data)
         self._queued += len(data)
         self._size += len(data)
         if self._queued - self._ring.written > WAITING:
-            self._stop(f"{self._queued - self._ring.written} bytes wait for the disk")
+            self._pause(f"{self._queued - self._ring.written} bytes wait for the disk")
         return self._writer is not None
 
-    def _give(self) -> None:
+    def _pass_to_ring(self) -> None:
         # Write nothing before the first step, so that a node that does not start leaves no files.
         if self._queue and self.steps:
-            self._ring.give(self._number, b"".join(self._queue))
+            self._ring.enqueue(self._number, b"".join(self._queue))
             self._queue.clear()
 
-    def _stop(self, because: str) -> None:
-        """Leave out steps for a while, then begin a new segment."""
+    def _pause(self, because: str) -> None:
+        """Log a warning, discard the steps that still wait, and stop recording for :data:`PAUSE`.
+        The first step after that pause begins a new segment."""
         log.warning("flight recorder pauses", because=because, seconds=PAUSE // 1_000_000)
         self._cancel_checkpoint()
         if self._next is not None:
@@ -369,7 +381,7 @@ class Recorder:
         self._queued -= sum(len(data) for data in self._queue)
         self._queue.clear()
         if self._ring.failure is not None:
-            self._ring.forgive()
+            self._ring.clear_failure()
             self._queued = self._ring.written
         self._writer = None
         self._resume_at = self._clock() + PAUSE

@@ -51,13 +51,15 @@ from runtime.node.store import FILE, InUse, check_owner
 
 PEER_PORT: Final = 4001
 PORTS: Final = {"gateway.listen": 9443, "gateway.internal_listen": 8443, "node.join_listen": 9345}
-"""Where a node listens if it is set up without a file of settings."""
+"""The port for each of these settings, on a node that is set up without a settings file."""
 HISTORY_SECRET: Final = "history.secret"
 
 
 @frozen
 class BackupOptions:
-    """The options of ``torpor init`` that concern the backup, as its help describes them."""
+    """The options of ``torpor init`` that concern the backup. ``bucket`` is the URL to which the
+    new cluster backs itself up. ``source`` (``--from``) is the URL of a backup to restore, and
+    ``at`` the time as of which it is restored."""
 
     bucket: str | None = None
     secret_file: Path | None = None
@@ -85,9 +87,10 @@ def init(
         changes: Strings ``section.key=value``.
         options: Where the cluster backs itself up, and which backup it restores.
         advance: Is called with 1 for each step of a restore.
-        starts: The node runs next, and prints how to join it once that works.
+        starts: Whether the caller starts the node next. If so, and without a preshared token, the
+            instructions for joining are left out, because the node prints them when it is ready.
         preshared: The text of a join token that the operator has chosen, or empty.
-        peers: The URLs for joining of all machines that get this command. See
+        peers: The join URLs of all machines on which this same command is run. See
             :mod:`runtime.node.network.join.peers`.
 
     Returns:
@@ -120,16 +123,20 @@ def init(
         settings = founder.settings
         lines = [*founder.report, f"founded a cluster in {data_dir}"]
         text = "".join(f"torpor: {line}\n" for line in lines)
-    _keep(data_dir, token)
+    _store_preshared_token(data_dir, token)
     if starts and token is None:
         return text
-    who = identity.load(data_dir)
-    at = settings.node.join_listen
-    ca = _ca(who)
-    made = None
-    if at is not None and at.port and token is None:
-        made = invitation(ca, who.keyring.current.key, Address(host, at.port))
-    return text + instructions(settings, ca, made, Address(host, settings.gateway.listen.port))
+    node_identity = identity.load(data_dir)
+    join_listen = settings.node.join_listen
+    ca = _ca(node_identity)
+    join_invitation = None
+    if join_listen is not None and join_listen.port and token is None:
+        join_invitation = invitation(
+            ca, node_identity.keyring.current.key, Address(host, join_listen.port)
+        )
+    return text + instructions(
+        settings, ca, join_invitation, Address(host, settings.gateway.listen.port)
+    )
 
 
 def _check_repetition(
@@ -160,22 +167,27 @@ def _check_repetition(
 def _join_any(
     config: Path | None, changes: Sequence[str], urls: Sequence[str], token: Token
 ) -> str:
-    """Join the cluster of one of these machines, and return what to print. Return an empty string
-    if this machine has to found it. Raises :class:`NotJoined`."""
+    """Join the cluster of one of the machines at ``urls``, and return the text to print. Returns an
+    empty string instead if this machine has to found the cluster. Raises :class:`NotJoined`."""
     settings = _settings(config, changes)
     host = _host(settings)
     listen = settings.node.join_listen
     if listen is None:
         raise NotJoined("--peer needs the setting node.join_listen")
     command.check_machine(settings)
-    found = find_cluster(
+    admission = find_cluster(
         urls, token, host, listen, lambda line: sys.stderr.write(f"torpor: {line}\n")
     )
-    return "" if found is None else _adopt(config, changes, *found, own=host)
+    return (
+        ""
+        if admission is None
+        else _set_up_from_welcome(config, changes, *admission, own_host=host)
+    )
 
 
-def _keep(data_dir: Path, token: Token | None) -> None:
-    """Let other machines join through this one with its preshared token."""
+def _store_preshared_token(data_dir: Path, token: Token | None) -> None:
+    """If ``token`` is a preshared token, store it, so that other machines can use it to join
+    through this node."""
     if token is not None and token.is_preshared:
         try:
             tokens.keep(data_dir, token, identity.load(data_dir).keyring.current.key)
@@ -196,14 +208,15 @@ class _Founder:
     report: list[str] = Factory(list[str])
 
     def prepare(self) -> Founding:
-        """Restore a backup if one is named, save the settings, and return the new cluster's first
-        directory. Raises :class:`NotFounded` and OSError."""
+        """Restore a backup if the options name one, save the settings, and return the new cluster's
+        initial metadata, such as its databases and limits. Raises :class:`NotFounded` and
+        OSError."""
         try:
             if self.options.source is not None:
                 founding = self._restore(bucket_url(self.options.source))
             else:
                 founding = Founding()
-                prefix = self._settle([], "")
+                prefix = self._choose_bucket_and_save_settings([], "")
                 if prefix is not None and self.options.bucket:
                     # Write to the bucket now, so that a wrong URL or credential is noticed at once.
                     prefix.update(Catalog())
@@ -224,20 +237,27 @@ class _Founder:
             forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
             raise NotFounded(f"--at takes {forms}") from None
         source = backup.locate(url, Secret.read(file))
-        who = identity.load(data_dir)
+        node_identity = identity.load(data_dir)
 
         def settle(profile: Profile | None) -> rebuild.Successor:
             inherited, notices = saved.restored(() if profile is None else profile.settings)
             self.report.extend(notices)
             if inherited:
-                self.report.append(f"its settings, unless you gave others: {' '.join(inherited)}")
-            prefix = self._settle(inherited, source.url)
-            return rebuild.Successor(who.peer, self.settings.database.replication_factor, prefix)
+                self.report.append(
+                    f"the old cluster's settings apply, unless you gave others: "
+                    f"{' '.join(inherited)}"
+                )
+            prefix = self._choose_bucket_and_save_settings(inherited, source.url)
+            return rebuild.Successor(
+                node_identity.peer, self.settings.database.replication_factor, prefix
+            )
 
         request = rebuild.Request(source.open(), at, options.partial, self.advance)
         prepared = rebuild.prepare(data_dir, request, settle)
         if prepared.profile is not None:
-            identity.store(data_dir, evolve(who.keyring, inherited=prepared.profile.credentials))
+            identity.store(
+                data_dir, evolve(node_identity.keyring, inherited=prepared.profile.credentials)
+            )
         self.report[:0] = prepared.report
         self.report.append(
             "the new cluster does not read the old backup again, but dropped databases and "
@@ -247,14 +267,19 @@ class _Founder:
             self.report[-1] = "the old backup is unchanged, and its cluster may go on running"
         return prepared.founding
 
-    def _settle(self, inherited: list[str], old_url: str) -> Prefix | None:
-        """Choose the bucket, and save the settings. Returns the new cluster's prefix, if any."""
+    def _choose_bucket_and_save_settings(self, inherited: list[str], old_url: str) -> Prefix | None:
+        """Choose the new cluster's backup bucket, and save the settings. Returns the cluster's part
+        of that bucket, or None if it has no backup. After a restore, ``inherited`` has the old
+        cluster's settings, and ``old_url`` is its bucket."""
         options = self.options
         history = self.settings.history
         data_dir = self.settings.node.data_dir
         url = bucket_url(options.bucket) if options.bucket else history.url or old_url
         if history.url and (options.no_backup or url != history.url):
-            raise NotFounded(f"the settings have history.url: {history.url}, against your options")
+            raise NotFounded(
+                f"the setting history.url is {history.url}, which contradicts your options; "
+                "change the setting or the options"
+            )
         learned = [*inherited]
         prefix = None
         if options.no_backup or not url:
@@ -295,8 +320,9 @@ def _write_secret(file: Path, joined_keys: bytes) -> None:
 
 
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:
-    """Join the cluster of the node at ``url`` with the token ``text``. If this machine has done so
-    before, the token may be empty or expired. Otherwise as :func:`init`."""
+    """Join the cluster of the node at ``url`` with the join token ``text``, and return the text to
+    print. If this machine has joined before, the token may be empty or expired. ``config``,
+    ``changes`` and the errors are as for :func:`init`."""
     settings = _settings(config, changes)
     token = Token.parse(text)
     data_dir = settings.node.data_dir
@@ -305,31 +331,33 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
         if token and not token.is_preshared and _ca(identity.load(data_dir)).hash != token.ca_hash:
             raise _of_another_cluster(data_dir)
         report = f"torpor: {data_dir} has joined its cluster already\n"
-        report += _catch_up(data_dir, url, token)
+        report += _update_secret(data_dir, url, token)
     elif token is None:
         raise NotJoined(f"--token is missing, incomplete or no join token; {NEW_TOKEN}")
     else:
         command.check_machine(settings)
-        welcome, own = client.request(url, token)
-        report = _adopt(config, changes, url, welcome, own=own)
-    _keep(data_dir, token)
+        welcome, own_host = client.request(url, token)
+        report = _set_up_from_welcome(config, changes, url, welcome, own_host=own_host)
+    _store_preshared_token(data_dir, token)
     return report
 
 
-def _adopt(
-    config: Path | None, changes: Sequence[str], url: str, welcome: Welcome, *, own: str
+def _set_up_from_welcome(
+    config: Path | None, changes: Sequence[str], url: str, welcome: Welcome, *, own_host: str
 ) -> str:
-    """Set up the data directory as the node at ``url`` has responded, and return what to print.
-    ``own`` is the address from which this machine has reached that node."""
+    """Set up the data directory with the secrets and settings in ``welcome``, which the node at
+    ``url`` has sent, and return the text to print. ``own_host`` is this machine's address on the
+    connection to that node."""
     settings = _settings(config, changes)
     data_dir = settings.node.data_dir
     learned = [*welcome.settings, f"discovery.bootstrap_peers={welcome.peers}"]
     keys = data_dir / identity.DIRECTORY
     if welcome.history_secret:
         learned.append(f"history.secret_file={keys / HISTORY_SECRET}")
-    if config is None and not settings.node.advertise_host and own != _host(settings):
-        # The cluster is not where the default route leads, as with a second, private network.
-        learned.append(f"node.advertise_host={own}")
+    if config is None and not settings.node.advertise_host and own_host != _host(settings):
+        # This machine reaches the cluster from another address than that of its default route, as
+        # on a second, private network. So it has to advertise that address.
+        learned.append(f"node.advertise_host={own_host}")
     settings = _settings(None, [*learned, *changes]) if config is None else load(None, learned)
 
     with command.locked(data_dir):
@@ -341,21 +369,23 @@ def _adopt(
             _write_secret(keys / HISTORY_SECRET, welcome.history_secret)
         _save(settings, data_dir)
         command.join_cluster(data_dir, None)
-    taken = "".join(f"  {setting}\n" for setting in welcome.settings)
+    listed_settings = "".join(f"  {setting}\n" for setting in welcome.settings)
     return f"torpor: joined the cluster of {url}, in {data_dir}\n" + (
-        taken and f"Its settings, unless you gave others:\n{taken}"
+        listed_settings
+        and f"The cluster's settings apply, unless you gave others:\n{listed_settings}"
     )
 
 
-def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
-    """Fetch the newest secret for a node that a rotation has left out. A failure must not keep a
-    node from starting: a container repeats its command, with a token that has long been used."""
+def _update_secret(data_dir: Path, url: str, token: Token | None) -> str:
+    """Fetch the current cluster secret from the node at ``url``, in case a rotation has left this
+    node out. A failed request only returns a notice to print, because it must not prevent the
+    start: a container repeats its original command, whose token may no longer be valid."""
     if token is None or token.expires <= clock.wall():
         return ""
     try:
         theirs = Keyring.parse(client.request(url, token)[0].secret)
     except NotJoined as error:
-        return f"torpor: it keeps its cluster secret, because {error}\n"
+        return f"torpor: this node keeps its cluster secret, because {error}\n"
     ours = identity.load(data_dir).keyring
     # The CA alone does not identify a cluster: a restored one has the CA of the old one.
     if ours.founding != theirs.founding:
@@ -401,8 +431,8 @@ def _host(settings: Settings) -> str:
     return advertised_host(listen, settings.node.advertise_host)
 
 
-def _ca(who: identity.Identity) -> ClusterCa:
-    keys = credentials(who.keyring)
+def _ca(node_identity: identity.Identity) -> ClusterCa:
+    keys = credentials(node_identity.keyring)
     return ClusterCa(keys.ca_key, keys.ca_cluster)
 
 

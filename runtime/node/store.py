@@ -1,8 +1,8 @@
 """The file in which a node keeps what must survive a restart.
 
-Whatever a message says was made durable before it is sent (P1, P3). So when :meth:`Store.commit`
-returns, the whole batch of writes is on the disk; if it fails, none of it is. A store that cannot
-guarantee this is never opened.
+The state on which a message relies must be durable before the message is sent (P1, P3). So when
+:meth:`Store.commit` returns, the whole batch of writes is on the disk; if it fails, none of it is.
+A store that cannot guarantee this is never opened.
 
 It is one SQLite file, ``<data_dir>/torpor.db``: WAL with ``synchronous=FULL`` (one fsync for each
 commit, measured 0.45 ms), opened exclusively. Table ``rows`` belongs to the engine (key to blob,
@@ -33,8 +33,8 @@ FILE: Final = "torpor.db"
 LOCK: Final = "node.lock"
 FORMAT: Final = 1
 APPLICATION: Final = 0x544F5250
-"""SQLite's ``application_id`` of our files ("TORP"). It shows that a database belongs to another
-program before we change it."""
+"""SQLite's ``application_id`` for a store ("TORP"). A database with another id belongs to another
+program, and is rejected before anything in it is changed."""
 
 _SCHEMA: Final = (
     "CREATE TABLE rows (key TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID",
@@ -53,8 +53,8 @@ class InUse(StoreUnusable):
 
 
 def check_owner(directory: Path) -> None:
-    """Raise :class:`StoreUnusable` if a data directory belongs to another user, whose node could
-    not use the files that this process would create there and in the bucket."""
+    """Raise :class:`StoreUnusable` if the data directory belongs to another user. A node that runs
+    as that user could not use the files that this process would create there and in the bucket."""
     directory = directory.absolute()
     for path in (directory, directory / FILE):
         try:
@@ -104,7 +104,7 @@ class DirectoryLock:
             os.close(self._fd)
             raise InUse(
                 f"data directory {directory} is in use by another node (pid {owner}); "
-                "stop that one first, or give this one its own node.data_dir"
+                "stop that node first, or give this node its own node.data_dir"
             ) from None
         os.ftruncate(self._fd, 0)
         os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
@@ -145,14 +145,14 @@ class Store:
             self._db = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False)
         except sqlite3.Error as error:
             raise StoreUnusable(
-                f"cannot open {self.path}: {error}; see that this user may read and write it"
+                f"cannot open {self.path}: {error}; check that this user may read and write it"
             ) from None
         try:
             self._prepare()
         except sqlite3.Error as error:
             self._db.close()
             raise StoreUnusable(
-                f"{self.path} is damaged or no store of ours ({error}); {_REMEDY}"
+                f"{self.path} is damaged or not a Torpor store ({error}); {_REMEDY}"
             ) from None
         except (StoreUnusable, version_file.WrongRelease):
             self._db.close()
@@ -204,17 +204,17 @@ class Store:
         )
 
     def facts(self) -> dict[str, str]:
-        """Return the facts that were written at the founding. There are none if the store was
-        created but never founded."""
+        """Return the table ``facts``, which has the cluster's id and this node's peer id. It is
+        empty if the store was created, but :meth:`found` has not committed."""
         return {
             str(name): str(value)
             for name, value in self._db.execute("SELECT name, value FROM facts")
         }
 
     def found(self, facts: Mapping[str, str], rows: Iterable[Write] = ()) -> None:
-        """Write the facts and the first rows, durably and once: this transaction *is* the founding
-        (P60). A crash before it leaves a directory that may still be founded, a crash after it one
-        that may not. Raises :class:`sqlite3.Error`."""
+        """Write the store's ``facts`` and its first rows in one durable transaction, which makes it
+        the store of a cluster (P60). After a crash before the commit, the setup can be repeated.
+        After the commit it cannot. Raises :class:`sqlite3.Error`."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._db.executemany("INSERT INTO facts VALUES (?, ?)", list(facts.items()))
@@ -222,8 +222,8 @@ class Store:
             self._db.executemany("INSERT INTO rows VALUES (?, ?)", pairs)
 
     def write(self, writes: Iterable[Write]) -> None:
-        """Write all in order, in one transaction, which is on the disk when this returns. Raises
-        :class:`sqlite3.Error`: then nothing is written, and the caller must not act on these
+        """Apply the writes in order, in one transaction, which is on the disk when this returns.
+        Raises :class:`sqlite3.Error`: then nothing is written, and the caller must not act on these
         writes."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -245,7 +245,8 @@ class Store:
         await threads.run(self.write, tuple(writes))
 
     def close(self) -> None:
-        """Fold the WAL into the file and close it."""
+        """Close the store. SQLite then checkpoints the WAL into the database file, and deletes
+        it."""
         self._db.close()
 
     def __enter__(self) -> Store:
@@ -261,6 +262,6 @@ class Store:
 
 
 _REMEDY: Final = (
-    "move it away, and start the node with discovery.bootstrap_peers: it learns again from the "
-    "others. If there are none, import its databases into a new cluster"
+    "move it away, and start the node with discovery.bootstrap_peers, so that it gets its metadata "
+    "from the other nodes. If there are none, import its databases into a new cluster"
 )

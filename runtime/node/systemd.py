@@ -17,7 +17,8 @@ def take_socket() -> str:
 
 
 def notify_started(address: str) -> None:
-    """Let ``systemctl start`` succeed. ``address`` is the result of :func:`take_socket`."""
+    """Notify systemd that the node has started, so that ``systemctl start`` returns. ``address`` is
+    the result of :func:`take_socket`. If it is empty, nothing is sent."""
     if not address:
         return
     if address.startswith("@"):  # The socket is in the abstract namespace.

@@ -24,8 +24,9 @@ class WrongRelease(Exception):
 
 
 def check(data_dir: Path) -> None:
-    """Raise :class:`WrongRelease` if the file rules out this release. It only reads. A missing or
-    damaged file rules out nothing: the store's row is checked too, and replaces it."""
+    """Raise :class:`WrongRelease` if ``version.json`` forbids this release of Torpor to use the
+    data directory. A missing or damaged file passes, because the same check is made on the store's
+    row when the store is opened, and the file is then rewritten."""
     try:
         stored = msgspec.json.decode((data_dir / FILE).read_bytes(), type=ClusterVersion)
     except (OSError, msgspec.DecodeError):
@@ -34,13 +35,14 @@ def check(data_dir: Path) -> None:
 
 
 def check_row(stored: ClusterVersion) -> None:
-    """Raise :class:`WrongRelease` if this row rules out this release."""
+    """Raise :class:`WrongRelease` if this release of Torpor cannot use a data directory that has
+    the protocol versions ``stored``."""
     if reason := directory_mismatch(Versions(__version__), stored):
         raise WrongRelease(reason)
 
 
 def write(data_dir: Path, row: ClusterVersion) -> None:
-    """Make the file say ``row``, durably. Raises OSError."""
+    """Write ``row`` durably to ``version.json``, unless the file has it already. Raises OSError."""
     path = data_dir / FILE
     text = msgspec.json.encode(row) + b"\n"
     if not path.exists() or path.read_bytes() != text:

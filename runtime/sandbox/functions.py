@@ -1,7 +1,7 @@
 """The functions and modules that a tenant's SQL has beyond SQLite's own.
 
-A definition may use them, so every connection that opens a tenant's database needs them.
-"""
+A table, index, view or trigger may use them, so every connection that opens a tenant's database
+needs them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ QUERYABLE_MODULES: Final = (
 )
 """The modules that a tenant's statements may use: :data:`MODULES`, and table-valued functions."""
 FORBIDDEN_FUNCTIONS: Final = ("load_extension", "fts3_tokenizer")
-"""The functions of SQLite that reach outside a database."""
+"""The functions of SQLite that tenants may not call, because they give access to things outside the
+database."""
 _POSIX_CLASS: Final = re.compile(r"\[:\^?[a-z]{4,6}:\]")
 
 
@@ -37,15 +38,16 @@ def add_functions(db: Any) -> None:
 
 
 def _regexp(pattern: Any, value: Any) -> bool | None:
-    """Implement ``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE,
-    and Django and SQLAlchemy have Python's expressions, which lack only some of its features."""
+    """Implement ``value REGEXP pattern``. SQLite leaves this to the application. This uses Python's
+    regular expressions, as Django and SQLAlchemy do. Turso uses PCRE, which has a few more
+    features."""
     if pattern is None or value is None:
         return None
     pattern, value = (
         operand.decode() if isinstance(operand, bytes) else str(operand)
         for operand in (pattern, value)
     )
-    if _POSIX_CLASS.search(pattern):  # Python would read it as a set of characters
+    if _POSIX_CLASS.search(pattern):  # Python would misread it as a set of characters.
         raise apsw.SQLError("REGEXP has no classes such as [:alpha:]")
     try:
         return re.search(pattern, value) is not None

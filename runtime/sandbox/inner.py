@@ -1,4 +1,5 @@
-"""The inner file as one connection sees it: the stored pages, and its own writes on top.
+"""The tenant's database (the *inner file*) as one connection sees it: the pages that the replica
+stores in its outer file, overlaid with the connection's own writes.
 
 SQLite commits into a temporary file. :meth:`InnerFile.edits` then compares the written pages with
 the stored ones. SQLite has already undone whatever was rolled back, so savepoints and failed
@@ -19,25 +20,29 @@ from runtime.common.pages.outer import FREE, OuterFile
 from runtime.common.pages.vfs import File, Scratch, TemporaryFile
 
 _EDIT_BYTES: Final = 40
-"""The overhead of one edit for the replicas, expressed as a number of bytes of data."""
+"""The fixed cost of applying one edit on the replicas, expressed as the number of bytes of data
+that would cost as much."""
 _MAX_RANGES: Final = 12
 _GAP: Final = bytes(24)
 """A range of changes ends only at a run of at least this many unchanged bytes."""
 _find_change: Final = re.compile(rb"[^\0]").search
 _LAYOUT: Final = PAGE.to_bytes(2) + bytes((1, 1, PAGE - USABLE))
-"""The bytes 16 to 20 of the first page: the page size, no write-ahead log, the reserved bytes."""
+"""The bytes 16 to 20 that the header of an inner file must have. They give the page size, the
+rollback journal mode, and the number of reserved bytes in each page."""
 SAMPLE: Final = 17
-""":class:`Misses` follows one page in so many. It is a prime, because the pages of tables that grow
-together alternate in regular patterns."""
+""":class:`Misses` tracks only the pages whose number is a multiple of this. It is a prime, because
+the pages of tables that grow together alternate in regular patterns."""
 
 
 class Misses:
-    """A sample of the pages that SQLite has read into its cache."""
+    """A sample of the misses of SQLite's page cache, that is, of the pages that SQLite had to read
+    from the file."""
 
     def __init__(self) -> None:
         self.pages: set[int] = set()
         self.repeated = 0
-        """How often it has read one of them again, which a larger cache would have saved."""
+        """How often SQLite has read one of the sampled pages again. A larger cache would have saved
+        these reads."""
 
     def add(self, number: int) -> None:
         self.repeated += number in self.pages
@@ -49,20 +54,24 @@ class Misses:
 
 
 class InnerFile(File):
-    """A file for SQLite. Reads raise what those of :class:`OuterFile` raise, and writes raise
-    :class:`~runtime.common.pages.vfs.NoRoom`. Closing it closes ``outer``."""
+    """The tenant's database as a file of SQLite's VFS. It reads pages from ``outer``, and keeps
+    written pages in a temporary file.
+
+    Reads raise the errors of :class:`OuterFile`, and writes raise
+    :class:`~runtime.common.pages.vfs.NoRoom`. Closing this file also closes ``outer``."""
 
     def __init__(self, outer: OuterFile, scratch: Scratch) -> None:
         self.outer = outer
         self._scratch = scratch
         self.head: int | None = None
-        """The head of the stored contents that this file shows, or None before the first
-        refresh."""
+        """The *head*, a random number that names the state of the replica that this file shows. It
+        is None before the first :meth:`refresh`."""
         self._stored_count = self._count = 0
-        """How many pages the file has without its own writes, and with them."""
+        """The number of pages in the replica's state, and the number after this connection's
+        writes."""
         self._written = TemporaryFile(scratch)
         self._offsets: dict[int, int] = {}
-        """Where ``_written`` has each page that SQLite has written."""
+        """Maps the number of each page that SQLite has written to its offset in ``_written``."""
         self._counter = 0
         """The change counter that SQLite reads in the stored first page. SQLite drops its page
         cache when that differs from the last one that it has read or written."""
@@ -73,9 +82,10 @@ class InnerFile(File):
         """How many pages SQLite has written so far."""
         self.misses = Misses()
         self.wants_lock = False
-        """SQLite has tried to write without the write lock."""
+        """Whether SQLite has tried to write although the session does not hold the write lock."""
         self.pinned = False
-        """SQLite has a transaction on the file, so its contents must not change."""
+        """Whether SQLite holds a lock on the file for a transaction. :meth:`refresh` must not
+        change the contents meanwhile."""
 
     @property
     def writable(self) -> bool:
@@ -97,12 +107,14 @@ class InnerFile(File):
 
     @property
     def growth(self) -> int:
-        """How many more pages are in use because of its own writes. It may be negative."""
+        """By how many pages this connection's writes have increased the number of pages in use. It
+        is negative if they have freed pages."""
         return self.pages_in_use - layout.pages_in_use(self.outer.page(1))
 
     @property
     def appended(self) -> range:
-        """The pages that its own writes have added at the end. Those that are free have no edit."""
+        """The numbers of the pages that this connection's writes have added at the end of the file.
+        That includes those that are free again, for which :meth:`edits` yields nothing."""
         return range(self._stored_count + 1, self._count + 1)
 
     @property
@@ -117,12 +129,13 @@ class InnerFile(File):
         return self._counter if self._count else 0
 
     def has_changed_schema(self, cookie: int | None) -> bool:
-        """Whether SQLite has written another schema cookie than this one."""
+        """Return whether this connection has written the first page, and left a schema cookie other
+        than ``cookie`` in it."""
         return 1 in self._offsets and self.schema_cookie != cookie
 
     def refresh(self) -> None:
-        """Move to the newest stored contents. The file must have no writes of its own, and must not
-        be pinned. Raises what :meth:`OuterFile.refresh` raises."""
+        """Make this file show the replica's newest state. The file must have no writes of its own,
+        and must not be pinned. Raises the errors of :meth:`OuterFile.refresh`."""
         self.outer.refresh()
         head = self.outer.state.head
         if head == self.head:
@@ -153,7 +166,7 @@ class InnerFile(File):
             return self._written.xRead(PAGE, offset)
         return self.outer.padded(number)
 
-    # The difference.
+    # The difference between the written pages and the stored ones.
 
     def edits(self) -> Iterator[Edits]:
         """Yield the edits that turn the stored contents into those that SQLite has committed, for
@@ -165,13 +178,13 @@ class InnerFile(File):
             return
         count = self._count
         stored_count = self._stored_count
-        first = self._page(1)
-        assert not count or (first[16:21], layout.page_count(first)) == (_LAYOUT, count)
+        first_page = self._page(1)
+        assert not count or (first_page[16:21], layout.page_count(first_page)) == (_LAYOUT, count)
         free, was_free = self._freelists()
-        rows = 0  # This counts how many more rows the outer file will have.
+        added_rows = 0  # This counts how many more rows the outer file will have.
         for number in sorted({*free, *range(count + 1, stored_count + 1)} - was_free):
             if number <= stored_count and number != layout.LOCK_BYTE_PAGE:
-                rows -= 1
+                added_rows -= 1
                 yield {number * PAGE: b""}
         for number in sorted(self._offsets):
             if number > count or number in free:
@@ -181,14 +194,14 @@ class InnerFile(File):
             old = FREE if allocated else self.outer.page(number)
             if old is FREE and not allocated:
                 continue
-            rows += allocated
+            added_rows += allocated
             new = _normalized(number, self._page(number))
             if allocated or new != old[:USABLE]:
                 yield _difference(number, old, new)
-        # A page that is in use without a row would make every replica look damaged.
-        assert rows == _without_lock_byte_page(count) - _without_lock_byte_page(stored_count) - (
-            len(free) - len(was_free)
-        )
+        # Each page in use must have a row in the outer file, or every replica would look damaged.
+        assert added_rows == _without_lock_byte_page(count) - _without_lock_byte_page(
+            stored_count
+        ) - (len(free) - len(was_free))
 
     def _freelists(self) -> tuple[set[int], set[int]]:
         """Compare the new freelist with the stored one. SQLite only changes its beginning, so both
@@ -220,7 +233,7 @@ class InnerFile(File):
         if amount == PAGE and not number % SAMPLE:
             self.misses.add(number)
         if amount == PAGE and index and not self._offsets:
-            return self.outer.padded(number)  # Nearly all misses of a read end here.
+            return self.outer.padded(number)  # This is the fast path for nearly all reads.
         page = self._page(number)
         if not index and 1 not in self._offsets:
             page = _with_counters(page, self._counter)
@@ -272,7 +285,8 @@ def _with_counters(first_page: bytes, counter: int) -> bytes:
 
 
 def _normalized(number: int, page: bytes) -> bytes:
-    """Return the bytes of a page that are stored."""
+    """Return a page in the form in which the replica stores it: without its reserved bytes, and for
+    the first page with the change counters set to zero."""
     if number == 1:  # Without its counters, most commits leave the first page unchanged.
         page = _with_counters(page, 0)
     return page[:USABLE]

@@ -25,7 +25,7 @@ from runtime.sandbox.session.effects import from_json
 from runtime.sandbox.session.errors import Failed, NeedsLock
 
 _Schemas = dict[tuple[str, ...], Schema]
-"""The schemas that the migrators of one query have computed, which they share."""
+"""The cache of expected schemas (``Migrator.schemas``) that all databases of one query share."""
 
 
 class _Connection(MigratingConnection):
@@ -59,7 +59,8 @@ def _run(
     database: str,
     finding: QueryFinding,
 ) -> None:
-    """Put the result of a query into ``finding``. Raises :class:`Failed`."""
+    """Run the query on one database, after its pending migrations, and put the result into
+    ``finding``. Raises :class:`Failed`."""
     finding.readable = True
     parts = lexer.split(query.sql, 2)
     if [verb for _, verb in parts] != ["select"]:
@@ -111,15 +112,15 @@ def _check_quoted_names(connection: _Connection, sql: str) -> None:
     connection.run(Statement("".join(parts), lexer.DESCRIBE), Form(), 0, 0)
 
 
-def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
-    if isinstance(given, dict):
-        return {name: from_json(value) for name, value in given.items()}
-    return [*map(from_json, given)]
+def _arguments(encoded: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
+    if isinstance(encoded, dict):
+        return {name: from_json(value) for name, value in encoded.items()}
+    return [*map(from_json, encoded)]
 
 
 def _explained(error: Failed, seconds: float) -> Failed:
-    """Give the advice that suits a query across databases, which has no cursors and a timeout of
-    its own."""
+    """Reword the error for a result that is too large, or for a timeout. The usual messages do not
+    fit a query across databases, which has no cursors and has a timeout of its own."""
     if error.failure.limit == "result":
         detail = "its result exceeds gateway.max_result: aggregate it, or export this database"
         return Failed("too-large", detail, limit="result")
@@ -133,15 +134,15 @@ def main(bounds: Limits) -> None:
     query: Query | None = None
     schemas: _Schemas = {}
     while (message := receive(channel)) is not None:
-        given = msgspec.msgpack.decode(message, type=Query | str)
-        if isinstance(given, Query):
-            query = given
+        decoded = msgspec.msgpack.decode(message, type=Query | str)
+        if isinstance(decoded, Query):
+            query = decoded
             schemas = {}
             send(channel, encode(QueryFinding()))
         else:
             assert query is not None
             connection = _Connection(sandbox.receive_files(channel), bounds)
-            work = partial(_run, query, schemas, connection, given)
+            work = partial(_run, query, schemas, connection, decoded)
             send(channel, encode(sandbox.examine(connection, query.seconds, QueryFinding, work)))
 
 

@@ -1,8 +1,9 @@
-"""What the sandbox programs of all scans share. Each process serves one application.
+"""The code that the sandbox programs of all scans share. A *scan* reads many databases without
+changing or waking them, and each of its sandboxes serves one application.
 
-Its node sends a task, or the name and then the descriptors of a database. The program responds to
-each with a finding; that of a task is about an empty database.
-"""
+The node sends a task, or the name and then the file descriptors of a database. The program responds
+to each with a *finding*, which is its result. The finding for the task itself is about an empty
+database."""
 
 from __future__ import annotations
 
@@ -24,7 +25,7 @@ from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.errors import NO_MEMORY, Failed, no_room
 
 CHARACTERS: Final = 600
-"""The longest text in a finding."""
+"""The maximum length of an error message or another text in a finding, in characters."""
 _FILES: Final = 3
 
 
@@ -35,13 +36,15 @@ def start(bounds: Limits) -> socket.socket:
 
 
 def receive_files(channel: socket.socket) -> list[int]:
-    """Return the descriptors that follow the name of a database."""
+    """Receive the file descriptors of a database, which the node sends after the database's
+    name."""
     return socket.recv_fds(channel, 1, _FILES)[1]
 
 
 def examine(connection: Connection, seconds: float, kind: type[F], work: Callable[[F], None]) -> F:
-    """Have ``work`` fill in a finding within ``seconds``, and close the connection. What it writes
-    is discarded, and its failure becomes the finding's error."""
+    """Create a finding of the class ``kind``, let ``work`` fill it in within ``seconds``, and close
+    the connection. Whatever ``work`` writes to the database is discarded. If it fails, the message
+    becomes the finding's ``error``."""
     finding = kind()
     with closing(connection):
         connection.deadline = time.monotonic() + seconds

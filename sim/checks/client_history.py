@@ -31,7 +31,8 @@ DROP_GRACE: Final = 15 * SECOND
 
 
 class Table:
-    """The history of one table. ``sent`` has all values that clients have tried to write."""
+    """Checks the reads of a database's one table against the writes that were acknowledged. Each
+    write inserts a unique integer, and ``sent`` has all those that clients have tried to write."""
 
     def __init__(self, database: str, sent: set[int], lineage: Lineage) -> None:
         self.database = database
@@ -40,65 +41,69 @@ class Table:
         # The rows with which a fork begins were sent to another database, but count as written.
         sent.update(lineage.rows)
         self.written_at = -1
-        """The time of the last acknowledgement."""
-        self._due: deque[tuple[int, int]] = deque()
-        """The acknowledged writes that no read has had to show yet, each as (acknowledged at,
-        value)."""
+        """The time in µs at which the last write was acknowledged, or -1 if none has been."""
+        self._unchecked_writes: deque[tuple[int, int]] = deque()
+        """The acknowledged writes that no read has been checked against yet, because none has begun
+        after them. Each is a pair (time of the acknowledgement, value)."""
         self._confirmed: list[tuple[int, int]] = []
         """The acknowledged writes that a read has shown, each as (acknowledged at, value)."""
         self._rows: list[int] = []
         self._checked = 0
-        self._where: dict[int, int] = {}
-        """Value → its row, among the rows checked so far."""
-        self._high: list[tuple[int, int]] = []
-        """Pairs of a time and the highest row of all writes that were acknowledged until then. Both
-        only grow along the list. A read that other reads have overtaken must still show the rows
-        for the time at which it began."""
+        self._row_of: dict[int, int] = {}
+        """Maps each written value to its position in the table, for the rows that have been checked
+        so far."""
+        self._required_rows: list[tuple[int, int]] = []
+        """Pairs of a time and the highest position in the table of any write that was acknowledged
+        by then, in ascending order. A read must show the rows up to the position for the time at
+        which it began."""
 
         self._shown: list[tuple[int, int]] = []
         """Pairs of a time and the number of rows that strong reads had shown by then. Both only
         grow along the list. A strong read that begins later must show at least as many rows."""
         self._order: list[int] = []
-        """The rows that strong reads have shown, in the order of the last table that had them
-        all."""
+        """The values that strong reads have shown, in their order in the last replica that had them
+        all. Every other replica must have them in the same order."""
 
     @property
     def acknowledged(self) -> list[int]:
-        return [value for _, value in (*self._confirmed, *self._due)]
+        return [value for _, value in (*self._confirmed, *self._unchecked_writes)]
 
     def acknowledge(self, value: int, now: int) -> None:
         self.written_at = now
-        self._due.append((now, value))
+        self._unchecked_writes.append((now, value))
 
     def saw(self, rows: list[int], count: int, begun: int, ended: int | None = None) -> None:
-        """Check a read. See :meth:`sim.world.answers.Answers.saw`."""
+        """Check a read that began at the time ``begun``, and saw the first ``count`` of ``rows``.
+        ``ended`` is the time at which a strong read ended, and None for other reads. Times are in
+        µs."""
         if rows is not self._rows:
-            self._another_table(rows)
+            self._switch_rows(rows)
         if count < len(self._lineage.rows):
             self._check_origin(rows, 0, count)
         if count > self._checked:
             self._check_origin(rows, self._checked, count)
             self._check_rows(count)
-        due = self._due
+        due = self._unchecked_writes
         while due and due[0][0] <= begun:
             at, value = due.popleft()
             self._confirmed.append((at, value))
-            row = self._where.get(value)
+            row = self._row_of.get(value)
             if row is None:
                 raise Violation(
                     "consistent-reads",
                     f"{self.database}: write {value}, acknowledged at {at} µs, is lost",
                 )
-            if not self._high or row > self._high[-1][1]:
-                self._high.append((at, row))
-        if self._high and count <= self._high[-1][1]:
-            self._older_read(count, begun)
+            if not self._required_rows or row > self._required_rows[-1][1]:
+                self._required_rows.append((at, row))
+        if self._required_rows and count <= self._required_rows[-1][1]:
+            self._check_overtaken_read(count, begun)
         if ended is not None:
-            self._strong_read(count, begun, ended)
+            self._check_strong_read(count, begun, ended)
 
     def saw_sealed(self, rows: list[int], as_of: int) -> None:
-        """Check that a sealed copy is a prefix of the table, and has all writes that were
-        acknowledged by ``as_of``."""
+        """Check the ``rows`` that were read from a hibernating database's file (a sealed copy).
+        They must be a prefix of the table, and include all writes that were acknowledged by the
+        time ``as_of``."""
         self._check_origin(rows, 0, len(rows))
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
@@ -113,7 +118,7 @@ class Table:
                 "sealed-reads",
                 f"{self.database}: a sealed copy shows what nobody wrote, or a write twice",
             )
-        for at, value in (*self._confirmed, *self._due):
+        for at, value in (*self._confirmed, *self._unchecked_writes):
             if at <= as_of and value not in held:
                 what = f"write {value}, acknowledged at {at} µs"
                 raise Violation(
@@ -122,17 +127,17 @@ class Table:
                 )
 
     def saw_newest(self, count: int, begun: int, ended: int) -> None:
-        """Check that a sealed copy which is declared current shows as much as a strong read would
-        (P35)."""
-        known = bisect_right(self._high, (begun, len(self._rows)))
-        if known and self._high[known - 1][1] >= count:
+        """Check that a read of a hibernating database's file, which the node has declared up to
+        date, shows as many rows (``count``) as a strong read would (P35)."""
+        known = bisect_right(self._required_rows, (begun, len(self._rows)))
+        if known and self._required_rows[known - 1][1] >= count:
             raise Violation(
                 "P35",
                 f"{self.database}: a copy that was declared current lacks acknowledged writes",
             )
-        self._strong_read(count, begun, ended)
+        self._check_strong_read(count, begun, ended)
 
-    def _strong_read(self, count: int, begun: int, ended: int) -> None:
+    def _check_strong_read(self, count: int, begun: int, ended: int) -> None:
         shown = self._shown
         known = bisect_left(shown, (begun, 0))
         if known and shown[known - 1][1] > count:
@@ -159,7 +164,7 @@ class Table:
 
     def _check_rows(self, count: int) -> None:
         rows = self._rows
-        where = self._where
+        where = self._row_of
         sent = self.sent
         for row in range(self._checked, count):
             value = rows[row]
@@ -172,7 +177,7 @@ class Table:
             where[value] = row
         self._checked = count
 
-    def _another_table(self, rows: list[int]) -> None:
+    def _switch_rows(self, rows: list[int]) -> None:
         """Switch to another list of rows, because the read came from another replica or from
         rebuilt files. Every write that was acknowledged so far must be in the new list too, and the
         rows that strong reads have shown must have the same order."""
@@ -189,19 +194,19 @@ class Table:
                     f"{self.database}: the first {common} rows are not those that a "
                     "strong read showed",
                 )
-        self._due = deque([*self._confirmed, *self._due])
+        self._unchecked_writes = deque([*self._confirmed, *self._unchecked_writes])
         self._confirmed.clear()
         self._rows = rows
         self._checked = 0
-        self._where = {}
-        self._high = []
+        self._row_of = {}
+        self._required_rows = []
 
-    def _older_read(self, count: int, begun: int) -> None:
+    def _check_overtaken_read(self, count: int, begun: int) -> None:
         """Check a read that later reads have overtaken. It must show the writes that had been
         acknowledged when *it* began."""
-        known = bisect_right(self._high, (begun, len(self._rows)))
-        if known and self._high[known - 1][1] >= count:
-            at = self._high[known - 1][0]
+        known = bisect_right(self._required_rows, (begun, len(self._rows)))
+        if known and self._required_rows[known - 1][1] >= count:
+            at = self._required_rows[known - 1][0]
             raise Violation(
                 "consistent-reads",
                 f"{self.database}: a read begun at {begun} µs lacks a write "
@@ -210,12 +215,12 @@ class Table:
 
 
 class ForkedTable(Table):
-    """A table with two pasts (P71). A read may show either past, so reads are not checked, and only
-    the acknowledgements are kept."""
+    """A table whose replicas have diverged after a disk was rolled back (P71). A read may show
+    either version, so reads are not checked, and only the acknowledged writes are recorded."""
 
     def __init__(self, before: Table) -> None:
         super().__init__(before.database, before.sent, before._lineage)
-        self._due.extend((*before._confirmed, *before._due))
+        self._unchecked_writes.extend((*before._confirmed, *before._unchecked_writes))
 
     def saw(self, rows: list[int], count: int, begun: int, ended: int | None = None) -> None:
         del rows, count, begun, ended
@@ -229,7 +234,8 @@ class ForkedTable(Table):
 
 @define
 class DroppedDatabase:
-    """A database whose drop was requested, and when the operator got success or failure."""
+    """A database whose drop was requested: its tables, and the time in µs at which the drop was
+    reported to the operator as done or as failed."""
 
     tables: dict[int, Table]
     dropped_at: int | None = None
@@ -237,19 +243,22 @@ class DroppedDatabase:
 
 
 class History(Answers):
-    """The history of one name, across its incarnations."""
+    """Checks all responses that clients get for one database name, across the databases
+    (incarnations) that have had that name."""
 
     def __init__(self, database: str, generations: Generations | None = None) -> None:
         super().__init__(database)
         self._generations = generations or Generations()
         self._tables: dict[int, Table] = {}
-        """The tables of the living incarnation, by the first generation of their lineage."""
+        """The tables of the database that has this name now. Each restore begins a new table, and
+        the key is the number of the generation with which it begins."""
         self._former: dict[str, DroppedDatabase] = {}
         """The databases of this name whose drop was requested, by incarnation."""
         self._exists = True
 
     def fork(self) -> None:
-        """Note that the database has got a second past (``sim.checks.rollbacks``)."""
+        """Stop checking reads of the present table, because its replicas have diverged after a disk
+        was rolled back (``sim.checks.rollbacks``)."""
         if self._tables:
             self._tables[max(self._tables)] = ForkedTable(self._tables[max(self._tables)])
 
@@ -288,7 +297,7 @@ class History(Answers):
 
     def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
         self.acknowledged += 1
-        self._of(source, begun).acknowledge(value, now)
+        self._table_of(source, begun).acknowledge(value, now)
 
     def saw(
         self,
@@ -298,16 +307,16 @@ class History(Answers):
         ended: int | None = None,
         source: Source = FIRST,
     ) -> None:
-        self._of(source, begun).saw(rows, count, begun, ended)
+        self._table_of(source, begun).saw(rows, count, begun, ended)
 
     def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
         self.sealed_reads += 1
-        self._of(source, as_of).saw_sealed(rows, as_of)
+        self._table_of(source, as_of).saw_sealed(rows, as_of)
 
     def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:
-        self._of(source, begun).saw_newest(count, begun, ended)
+        self._table_of(source, begun).saw_newest(count, begun, ended)
 
-    def _of(self, source: Source, at: int) -> Table:
+    def _table_of(self, source: Source, at: int) -> Table:
         """Return the table of the incarnation and generation that have answered. ``at`` is the time
         at which the query began, or the time up to which a sealed copy is current."""
         tables = self._tables_of(source[0], at)

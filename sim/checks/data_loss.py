@@ -3,8 +3,9 @@
 There are only two exemptions. Both need a lost or rolled-back disk, and neither covers a whole run:
 
 - A cluster's directory, if its syncing nodes can never reach a majority of intact stores (P61).
-- A database, if a majority of its members have lost their replicas (P54). In a fenced generation,
-  a member that has lost its promises counts as one of them.
+- A database, if a majority of its members have lost their replicas (P54). If the database's Raft
+  group has been ended for a successor (it is *fenced*), a member that has lost its promises counts
+  as one of them.
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ from sim.world.world import World
 
 
 def directory(cluster: list[Machine]) -> bool:
-    """Return whether the cluster's directory is lost. It is lost if some node is syncing and can
-    never finish, whatever it receives."""
+    """Return whether the faults have destroyed the cluster's directory of databases. That is so if
+    some node is syncing its directory, and can never reach enough nodes with intact stores to
+    finish."""
     if not any(machine.lost_data for machine in cluster):
         return False
     states = [
@@ -27,19 +29,20 @@ def directory(cluster: list[Machine]) -> bool:
         if machine.node is not None and machine.node.alive
     ]
     whole = {state.config.peer for state in states if state.whole}
-    fresh = {machine.name for machine in cluster if not machine.lost_data} - whole
+    new_nodes = {machine.name for machine in cluster if not machine.lost_data} - whole
     while more := {
         state.config.peer
         for state in states
-        if state.config.peer not in whole and _can_finish_sync(state, whole, fresh)
+        if state.config.peer not in whole and _can_finish_sync(state, whole, new_nodes)
     }:
         whole |= more
-    return any(state.syncing and not _can_finish_sync(state, whole, fresh) for state in states)
+    return any(state.syncing and not _can_finish_sync(state, whole, new_nodes) for state in states)
 
 
 def _can_finish_sync(state: NodeState, whole: set[Peer], fresh: set[Peer]) -> bool:
-    """Return whether this node can finish its sync with the stores in ``whole``. This is the rule
-    of P61, restated independently of the engine."""
+    """Return whether this node can finish syncing its directory from the peers in ``whole``, whose
+    stores are complete. The peers in ``fresh`` have lost nothing, but are new, and do not count
+    unless they are in ``whole``. This restates the rule P61 independently of the engine."""
     others = {
         peer
         for peer, row in state.nodes.items()
@@ -58,14 +61,16 @@ def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
             continue
         for record in machine.node.engine.state.living(internal):
             original = {member.peer for member in record.creation.members if member.raft}
-            left = sum(
-                _has(world, machines[member.peer], record.incarnation, member.peer in original)
+            intact_members = sum(
+                _has_replica(
+                    world, machines[member.peer], record.incarnation, member.peer in original
+                )
                 and not (
                     record.fenced and _has_forgotten(machines[member.peer], record.incarnation)
                 )
                 for member in record.joined
             )
-            if left < record.quorum:
+            if intact_members < record.quorum:
                 return True
     return False
 
@@ -75,7 +80,7 @@ def _has_forgotten(machine: Machine, incarnation: str) -> bool:
     return machine.lost_data and node is not None and incarnation in node.engine.state.forgotten
 
 
-def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bool:
+def _has_replica(world: World, machine: Machine, incarnation: str, original: bool) -> bool:
     """Return whether the machine has the replica, or must have it because it is an original member
     that never lost data. A retired node does not count, nor does the disk of a duplicate process
     (P63)."""
@@ -93,7 +98,8 @@ def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bo
     )
     if replica is None or replica.membership.lost:
         return False
-    # A fenced member never starts again, so it finds its files missing only when it reads its log.
+    # A member whose Raft group has been ended never starts again, so it notices that its files are
+    # missing only when it tries to read its log.
     return not (replica.fence.unreadable and _has_no_files(machine, incarnation))
 
 

@@ -1,7 +1,10 @@
-"""Checks the ends of generations (H4, H5), and knows what each generation must begin with.
+"""Checks how each generation of a database ends (H4, H5), and computes the rows with which the next
+must begin. A *generation* is one Raft group of a database; a restore, for example, ends it and
+begins another.
 
-The truth is the *ledger*: every write that a Raft group has committed. Majorities are counted from
-the rows and messages of the members, never from a coordinator's tally.
+The reference is the *ledger*, the simulator's own list of every write that a Raft group has
+committed. Majorities are counted from the rows and messages of the members, never from a
+coordinator's tally.
 """
 
 from __future__ import annotations
@@ -31,11 +34,12 @@ class Lineage:
     recovery begins a new lineage."""
 
     first: int = 1
+    """The number of the lineage's first generation."""
     rows: Rows = ()
     """The rows with which every read of this lineage begins."""
     undone: frozenset[int] = frozenset()
-    """The writes that were committed before this lineage began. No read may show one of them after
-    ``rows``."""
+    """The values of all writes that were committed before this lineage began. A read may show those
+    that are in ``rows``, but none of them may appear after those rows."""
 
 
 _CREATED: Final = Lineage()
@@ -43,22 +47,26 @@ _CREATED: Final = Lineage()
 
 @define
 class _Published:
+    """What is known about a generation of which some node has stored a record."""
+
     record: Record
     lineage: Lineage
     rows: Rows | None
-    """The rows of the generation's origin, or None if the origin is not a position of a simulated
-    database."""
+    """The rows with which the generation begins, or None if they are unknown, because it was not
+    copied from a position of a simulated database."""
     end: LogEnd | None = None
     replaced_at: int | None = None
-    """The end of the generation's log, and the time at which it was replaced. Both are set once a
-    majority has published a successor."""
+    """``end`` is the last position of the generation's Raft log, and ``replaced_at`` is the time in
+    µs at which its successor was published. Both are None until then."""
     writes: Writes | None = None
-    """The writes of the generation once it has ended. They may include a tail that was never
-    committed."""
+    """The generation's writes by Raft index, or None until it has ended. They may include entries
+    at the end of its log that Raft never committed."""
 
 
 @define
-class _Order:
+class _Restore:
+    """A restore that operators have requested under one idempotency key."""
+
     origin: Origin
     waiting: int = 0
     """How many operators wait for this restore."""
@@ -78,21 +86,25 @@ class Generations:
     def __init__(self) -> None:
         self._published: dict[Key, _Published] = {}
         self._ended: list[Key] = []
-        self._orders: dict[tuple[str, str], _Order] = {}
+        self._restores: dict[tuple[str, str], _Restore] = {}
         """(incarnation, idempotency key) → an operator's restore."""
         self._fenced: defaultdict[Key, set[str]] = defaultdict(set)
-        """The machines that have reported the end of their log, and have kept their store."""
+        """(incarnation, generation) → the machines that have reported the last position of its Raft
+        log, and so must never start it again. A machine is removed if it loses its store."""
         self._reported: defaultdict[tuple[Key, int], set[str]] = defaultdict(set)
-        """(generation, epoch) → the peers that have reported the end of their log in that epoch."""
+        """((incarnation, generation), epoch) → the peers that have reported the last position of
+        that generation's Raft log in that epoch."""
         self._accepted: defaultdict[Key, defaultdict[Accepted, set[str]]] = defaultdict(
             lambda: defaultdict(set)
         )
         """(incarnation, number of the successor) → each accepted proposal → the peers that have
         stored it."""
         self._forced: set[Key] = set()
-        """The successors that recoveries have proposed."""
-        self._lists: defaultdict[Key, list[Record]] = defaultdict(list)
-        """The records under whose members a successor was proposed."""
+        """The (incarnation, generation) of each new generation that was proposed by a recovery,
+        which needs no majority of the old members."""
+        self._proposed_under: defaultdict[Key, list[Record]] = defaultdict(list)
+        """(incarnation, generation) → the records of that generation with which a successor was
+        proposed. Their lists of members define the majorities that can accept the successor."""
 
     # What clients and operators need to know.
 
@@ -108,8 +120,9 @@ class Generations:
         return published.lineage
 
     def before(self, machine: Site, record: Record, writes: int) -> Position:
-        """Return the position before the last ``writes`` entries that have rows. The count
-        continues into earlier generations."""
+        """Return the position in the database's history just before its last ``writes`` log entries
+        that wrote rows. If the present generation has fewer, the count continues into earlier
+        generations."""
         generation = record.generation
         while True:
             indexes = sorted(self._writes(machine, record.incarnation, generation.number))
@@ -124,10 +137,10 @@ class Generations:
     def restoring(
         self, machine: Site, incarnation: str, key: str, origin: Origin
     ) -> tuple[Origin, Callable[[bool], None]]:
-        """Note that an operator orders a restore. Returns the origin of the restore, and a function
-        that checks the response. An order that repeats an idempotency key keeps the origin of the
-        first order."""
-        order = self._orders.setdefault((incarnation, key), _Order(origin))
+        """Note that an operator requests a restore to the position ``origin``. Returns the position
+        that is really restored, and a callback that checks the response. A request that repeats an
+        idempotency ``key`` keeps the position of the first request."""
+        order = self._restores.setdefault((incarnation, key), _Restore(origin))
         order.waiting += 1
 
         def responded(done: bool) -> None:
@@ -144,8 +157,8 @@ class Generations:
         return machine.world.groups.ledger(incarnation, generation)
 
     def rows(self, machine: Site, origin: Origin) -> Rows | None:
-        """Return the rows that a copy of this position must have, or None if it is not a position
-        of a simulated database."""
+        """Return the rows that a database must have if it is forked or restored from the position
+        ``origin``. Returns None if that is not a position of a simulated database."""
         if not origin.history:
             return ()
         generation, index = origin.position
@@ -172,16 +185,18 @@ class Generations:
         for send in output.sends:
             message = send.message
             if isinstance(message, FenceResponse):
-                self._fence(machine, state, message)
+                self._check_fence_response(machine, state, message)
             elif isinstance(message, AcceptRequest):
-                self._propose(machine, message)
+                self._check_proposal(machine, message)
             elif isinstance(message, CurrentResponse) and message.asleep:
                 record = state.records.get(message.incarnation)
                 key = message.incarnation, record.generation.number if record else 0
                 if machine.name in self._fenced.get(key, ()):
                     raise Violation("H5", f"{machine.name} is fenced, and vouches for its seal")
 
-    def _fence(self, machine: Site, state: NodeState, response: FenceResponse) -> None:
+    def _check_fence_response(
+        self, machine: Site, state: NodeState, response: FenceResponse
+    ) -> None:
         record = state.records.get(response.incarnation)
         if record is None:
             return
@@ -196,11 +211,11 @@ class Generations:
         if response.has_log and not response.rejected:
             self._reported[key, response.promised].add(machine.peer)
 
-    def _propose(self, machine: Site, request: AcceptRequest) -> None:
+    def _check_proposal(self, machine: Site, request: AcceptRequest) -> None:
         record = request.record
         key = record.incarnation, record.generation.number
-        if record not in self._lists[key]:
-            self._lists[key].append(record)
+        if record not in self._proposed_under[key]:
+            self._proposed_under[key].append(record)
         if not request.epoch:
             self._forced.add((record.incarnation, request.successor.generation.number))
         reported = self._reported[key, request.epoch] | {machine.peer}
@@ -208,7 +223,7 @@ class Generations:
             what = f"a successor, and only {sorted(reported)} of {record.peers} are fenced"
             raise Violation("H4", f"{machine.name} proposes {what} in epoch {request.epoch}")
         for receipt in request.successor.receipts:
-            order = self._orders.get((record.incarnation, receipt.key))
+            order = self._restores.get((record.incarnation, receipt.key))
             if order is not None and not order.proposed:
                 order.proposed = True
                 if not order.waiting:
@@ -231,10 +246,10 @@ class Generations:
         if previous is not None and (record.incarnation, generation.number) in self._forced:
             raise Violation("P68", f"a recovery takes the next number, {generation.number}")
         if previous is not None:
-            self._chosen(machine, record)
+            self._check_accepted(machine, record)
             previous.replaced_at = machine.schedule.now
         if generation.number > 1:
-            self._held(machine, record)
+            self._check_origin_held(machine, record)
         if (end := generation.end) is not None:
             self._end(machine, record.incarnation, end, complete=previous is not None)
         rows = self.rows(machine, generation.origin)
@@ -248,12 +263,12 @@ class Generations:
         since = max(earlier, default=generation.number - 1)
         keys = [receipt.key for receipt in record.receipts if receipt.generation > since]
         if keys:
-            lineage = Lineage(generation.number, rows or (), self._written(machine, record))
+            lineage = Lineage(generation.number, rows or (), self._committed_rows(machine, record))
         for order in keys:
-            self._ordered(record.incarnation, order, generation)
+            self._check_restore(record.incarnation, order, generation)
         self._published[key] = _Published(record, lineage, rows)
 
-    def _written(self, machine: Site, record: Record) -> frozenset[int]:
+    def _committed_rows(self, machine: Site, record: Record) -> frozenset[int]:
         return frozenset(
             row
             for (incarnation, _), ledger in machine.world.groups.ledgers.items()
@@ -262,8 +277,8 @@ class Generations:
             for row in rows
         )
 
-    def _ordered(self, incarnation: str, key: str, generation: Generation) -> None:
-        if (order := self._orders.get((incarnation, key))) is None:
+    def _check_restore(self, incarnation: str, key: str, generation: Generation) -> None:
+        if (order := self._restores.get((incarnation, key))) is None:
             return
         if order.generation:
             raise Violation(
@@ -273,13 +288,13 @@ class Generations:
             raise Violation("H3", f"a restore to {order.origin} begins at {generation.origin}")
         order.generation = generation.number
 
-    def _chosen(self, machine: Site, record: Record) -> None:
+    def _check_accepted(self, machine: Site, record: Record) -> None:
         """Check that a majority of the old members has accepted the generation that this record
         publishes (H4)."""
         incarnation = record.incarnation
         generation = record.generation
         accepted = self._accepted[incarnation, generation.number]
-        lists = self._lists[incarnation, generation.number - 1]
+        lists = self._proposed_under[incarnation, generation.number - 1]
         # A coordinator whose own acceptance comes last publishes in the same step.
         if lists and not any(
             row.successor.generation == generation and _majority({*peers, machine.peer}, old)
@@ -289,7 +304,7 @@ class Generations:
             if not any(old.only(machine.peer) for old in lists):
                 raise Violation("H4", f"{machine.name} publishes {generation} without a majority")
 
-    def _held(self, machine: Site, record: Record) -> None:
+    def _check_origin_held(self, machine: Site, record: Record) -> None:
         incarnation = record.incarnation
         generation = record.generation
         holders = [
@@ -324,9 +339,9 @@ class Generations:
         if complete:
             published.end = end
             self._ended.append(key)
-            self._complete(machine, key)
+            self._check_end_complete(machine, key)
 
-    def _complete(self, machine: Site, key: Key) -> None:
+    def _check_end_complete(self, machine: Site, key: Key) -> None:
         published = self._published[key]
         for index, rows in machine.world.groups.ledger(*key).items():
             if published.writes is not None and published.writes.get(index) != rows:
@@ -334,14 +349,14 @@ class Generations:
                 raise Violation("H4", f"{what}, which its end {published.end} lacks")
 
     def rest(self, cluster: Collection[Site], records: Collection[str]) -> None:
-        """Check at rest that no generation has committed anything since its end. Also check that
-        each restore can be undone, because some history still has the end of the generation that it
-        replaced (H4)."""
+        """Check at the end of a run that no generation has committed anything since its end. Also
+        check that each restore can be undone, because some history still has the end of the
+        generation that it replaced (H4)."""
         intact = not any(site.lost_data for site in cluster)
         for key in self._ended:
             machine = next(iter(cluster))
             end = self._published[key].end
-            self._complete(machine, key)
+            self._check_end_complete(machine, key)
             assert end is not None
             incarnation = key[0]
             successor = self._published.get((key[0], key[1] + 1))
@@ -350,7 +365,7 @@ class Generations:
             if successor.lineage.first != key[1] + 1:
                 continue
             histories = [site.disk.histories.get(incarnation) for site in cluster]
-            found = [
+            archived_rows = [
                 history.rows(end.position)
                 for history in histories
                 if history and history.holds(end.position)
@@ -361,5 +376,5 @@ class Generations:
                 for (whose, _), published in self._published.items()
                 if whose == incarnation
             )
-            if expected is not None and expected not in found and not evicted:
+            if expected is not None and expected not in archived_rows and not evicted:
                 raise Violation("H4", f"no history of {incarnation} has its end {end.position}")

@@ -1,6 +1,7 @@
 """Checks the archived histories against what the Raft groups have committed (H1 to H3, H6, H7).
 
-The reference is the *ledger* of each generation, which no node can read.
+The reference is the *ledger* of each generation: the simulator's own list of all writes that its
+Raft group has committed, which no node can read.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ def check_archive(machine: Site, action: Archive) -> None:
 
 
 def check_evict(machine: Site, action: Evict) -> None:
-    """Check that the bucket has everything that an eviction deletes, and that no Raft group needs
-    it (H7)."""
+    """Check an eviction, which deletes a database's local files: the backup bucket must have all of
+    its history, and the node must not have run the evicted generation's Raft group (H7)."""
     directory = machine.disk.directory(action.incarnation)
     if directory is not None and directory.generation >= action.generation:
         raise Violation("H7", f"{action.internal} is evicted in a generation that it has run")
@@ -37,8 +38,8 @@ def check_evict(machine: Site, action: Evict) -> None:
 
 
 def check_evicted(machine: Site, record: Record) -> None:
-    """Check that the bucket really has the origin of a generation whose record says that it is
-    evicted (H7)."""
+    """Check that if a record says that its database is evicted from the nodes, the backup bucket
+    really has the contents with which its generation begins (H7)."""
     generation = record.generation
     bucket = machine.world.bucket
     origin = generation.origin
@@ -49,15 +50,16 @@ def check_evicted(machine: Site, record: Record) -> None:
 
 
 def check_forked(machine: Site, internal: str, origin: Origin) -> None:
-    """Check that when a fork is acknowledged, its origin is on a majority of its members or in the
+    """Check that when the fork ``internal`` is acknowledged, the position ``origin`` from which it
+    was copied is stored on a majority of its members, unless it was created as evicted to the
     bucket (H6)."""
     rows = [wire.decode_row(row) for key, row in machine.disk.rows.items() if key[:7] == "record/"]
-    found = [
+    forks = [
         row for row in rows if (row.creation.internal, row.creation.origin) == (internal, origin)
     ]
-    if not found:
-        raise Violation("H6", f"{internal} is acknowledged as a fork of {origin}, and is none")
-    record: Record = found[0]
+    if not forks:
+        raise Violation("H6", f"{internal} is acknowledged as a fork of {origin}, but is not one")
+    record: Record = forks[0]
     disks = [machine.sites[member.peer] for member in record.creation.members]
     holders = sum(
         site.lost_data or site.disk.history(record.incarnation).origin_rows(origin) is not None
@@ -68,18 +70,18 @@ def check_forked(machine: Site, internal: str, origin: Origin) -> None:
 
 
 def check_rest(world: World, cluster: list[Machine]) -> None:
-    """Check the histories at the end of a run. No archive may contradict a ledger, no log may be
-    cut beyond its archive, and every committed write must be restorable."""
+    """Check the histories at the end of a run. No archive may contradict a ledger, no Raft log may
+    be truncated beyond what has been archived, and every committed write must be restorable."""
     # A single replica that is rolled back uses its indexes again, so after a rollback the archives
     # cannot be compared with the ledgers.
-    reused = any(machine.disk.rolled_back for machine in cluster)
-    for machine in () if reused else cluster:
+    indexes_reused = any(machine.disk.rolled_back for machine in cluster)
+    for machine in () if indexes_reused else cluster:
         for incarnation, history in machine.disk.histories.items():
             _check_contents(world, machine.name, incarnation, history)
         _check_cuts(machine)
-    for incarnation, history in () if reused else world.bucket.histories.items():
+    for incarnation, history in () if indexes_reused else world.bucket.histories.items():
         _check_contents(world, "the bucket", incarnation, history)
-    for record in _promised(cluster):
+    for record in _restorable_records(cluster):
         _check_restorable(world, cluster, record)
 
 
@@ -87,10 +89,11 @@ def bucket_lacks(world: World) -> str:
     """Return a text that names a database which the bucket alone cannot restore with all committed
     writes, or an empty string if there is none.
 
-    The journal is not modelled. It counts as having sent what a ready rqlited has applied, if the
-    database never sleeps and so never uploads its log."""
+    The journal, which streams an awake database's writes to the bucket, is not modelled. It counts
+    as having sent what a ready rqlited has applied, if the database never sleeps and so never
+    uploads its log."""
     for cluster in world.clusters.values():
-        for record in _promised(cluster):
+        for record in _restorable_records(cluster):
             generation = record.generation
             stored = world.bucket.history(record.incarnation).copy()
             ledger = world.groups.ledgers.get((record.incarnation, generation.number), {})
@@ -109,13 +112,13 @@ def bucket_lacks(world: World) -> str:
                     log.add(directory.cut, rqlited.applied, directory.writes(0))
             newest = Position(generation.number, max(ledger, default=generation.index))
             try:
-                _restored(stored, record, newest, "not the bucket")
+                _rows_at(stored, record, newest, "not the bucket")
             except Violation as violation:
                 return violation.what
     return ""
 
 
-def _promised(cluster: list[Machine]) -> list[Record]:
+def _restorable_records(cluster: list[Machine]) -> list[Record]:
     """Return the records of the databases whose committed writes must all be restorable. There are
     none if a machine of the cluster has lost data."""
     records = {
@@ -159,23 +162,23 @@ def _check_restorable(world: World, cluster: list[Machine], record: Record) -> N
     incarnation = record.incarnation
     generation = record.generation
     ledger = world.groups.ledgers.get((incarnation, generation.number), {})
-    places = History()
-    places.merge(world.bucket.history(incarnation))
+    merged = History()
+    merged.merge(world.bucket.history(incarnation))
     for machine in cluster:
         directory = machine.disk.directory(incarnation)
         if directory is not None and directory.generation == generation.number:
-            log = places.log(generation.number)  # the Raft log is the newest part of history
+            log = merged.log(generation.number)  # the Raft log is the newest part of history
             log.add(directory.cut, max(directory.last, directory.index), directory.writes(0))
-        places.merge(machine.disk.history(incarnation))
+        merged.merge(machine.disk.history(incarnation))
     newest = Position(generation.number, max(ledger, default=generation.index))
     if ledger or generation.origin.history:
-        rows = _restored(places, record, newest, "no node")
+        rows = _rows_at(merged, record, newest, "no node")
         written = tuple(row for index in sorted(ledger) for row in ledger[index])
-        if rows != _restored(places, record, generation.start, "no node") + written:
+        if rows != _rows_at(merged, record, generation.start, "no node") + written:
             raise Violation("H3", f"{record.creation.internal} at {newest} has other rows: {rows}")
 
 
-def _restored(history: History, record: Record, position: Position, who: str) -> Rows:
+def _rows_at(history: History, record: Record, position: Position, who: str) -> Rows:
     generation = record.generation
     if position == generation.start and not generation.origin.history:
         return ()

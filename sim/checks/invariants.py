@@ -46,19 +46,21 @@ from sim.world.site import Site
 OF_DATABASE: Final = frozenset(
     (Start, Probe, Snapshot, Terminate, RemoveReplica, Gate, Forget, SealedCopy)
 )
-"""The effects that name an incarnation. They show the checks which databases a step has touched."""
+"""The kinds of effects that name a database's incarnation. A step with such an effect is followed
+by a check of that database's invariants."""
 ASLEEP: Final = "hibernating"
 
 
-def _promises(machine: Site, key: str) -> int:
-    """Return the number of promises that a store has made, according to row ``key`` on this
-    machine."""
+def _promise_count(machine: Site, key: str) -> int:
+    """Return the count of a node's promises that this machine has stored in the row ``key``, or 0
+    without that row. The row is either its own identity, or what it knows about a peer."""
     row = machine.disk.rows.get(key)
     return 0 if row is None else wire.decode_row(row).promised
 
 
 class Checks:
-    """The checks of one world. Each method raises :class:`Violation` within the offending event."""
+    """The invariant checks of one simulated run. The world calls these methods as events happen, so
+    a :class:`Violation` is raised within the event that causes it."""
 
     def __init__(self) -> None:
         self.quorums = Quorums()
@@ -69,42 +71,50 @@ class Checks:
         """Whether all databases hibernate and all faults are over. While this is set, any activity
         is a violation."""
         self._promised: dict[tuple[str, str], int] = {}
-        """(machine, incarnation) → the highest epoch that was ever durable there."""
+        """(machine, incarnation) → the highest epoch that this machine has durably promised for the
+        database."""
         self._named: dict[tuple[str, str], tuple[int, str]] = {}
+        """(machine, internal name) → the latest attempt to create a database of that name to which
+        this machine has durably given its promise."""
         self._creations: dict[tuple[str, Attempt], str] = {}
-        """(name, attempt) → the incarnation that any node has stored for it."""
+        """(internal name, attempt to create it) → the incarnation that nodes have stored for that
+        attempt. All nodes must store the same one."""
 
         self._writers: dict[tuple[str, int, int], str] = {}
         """(incarnation, generation, epoch) → the store id of the node that wrote records in that
         epoch."""
         self._restored: set[tuple[str, str]] = set()
-        """The pairs (incarnation, store) whose replica and store were rolled back together. Such a
-        store may write a version again."""
+        """The pairs (incarnation, store id) for which a node's replica and its metadata store were
+        both rolled back to a backup. Such a node may write a second record with a version that it
+        has used before."""
         self._versions: dict[tuple[str, Version], tuple[Record, set[str]]] = {}
-        """(incarnation, version) → the record, and the machines that have ever stored it.
-        ``members`` is not compared: it is a register of its own."""
+        """(incarnation, version) → the first record seen with that version, and the machines that
+        have ever stored one. Later ones must equal it, except in fields such as ``members``, which
+        change independently of the version."""
         self._ran: set[str] = set()
-        """The node ids under which an rqlited was started."""
+        """The Raft node ids under which an rqlited has been started."""
         self._bootstrapped_on: dict[str, str] = {}
-        """Node id → the machine that has begun to bootstrap under it."""
+        """Raft node id → the machine that first began to bootstrap a replica under that id."""
         self._token_generations: dict[str, int] = {}
         """Incarnation → the highest token generation that any node has stored, and so may have put
-        into a token."""
+        into an access token. Each revocation of the database's tokens raises that number."""
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}
-        """(machine, ``app/kind``) → the version of the limit that it has stored last."""
+        """(machine, ``app/kind``) → the version of that application's limit that the machine has
+        stored last."""
         self._keys: dict[str, ApiKey] = {}
-        """SHA-256 → the key as it was created."""
+        """The SHA-256 of an API key → the row of that key as it was first stored, without its
+        revocation."""
         self._revoked: set[tuple[str, str]] = set()
-        """The pairs (machine, SHA-256) for which the machine has durably stored that the key is
-        revoked."""
+        """The pairs (machine, SHA-256 of an API key) for which the machine has durably stored that
+        the key is revoked."""
         self._row_checks: Final[dict[str, tuple[type, Callable[[Site, Any], None]]]] = {
-            "promise": (EpochPromise, self._promise),
-            "name": (NamePromise, self._name),
-            "record": (Record, self._record),
+            "promise": (EpochPromise, self._check_epoch_promise),
+            "name": (NamePromise, self._check_name_promise),
+            "record": (Record, self._check_record),
             "accepted": (Accepted, self.generations.accepted),
-            "key": (ApiKey, self._key),
+            "key": (ApiKey, self._check_api_key),
             "version": (ClusterVersion, upgrades.durable),
-            "limit": (AppLimit, self._limit),
+            "limit": (AppLimit, self._check_limit),
             "withdrawn": (
                 PreparedDrop,
                 lambda machine, row: self.quorums.prepared_drop(machine.peer, row),
@@ -117,14 +127,15 @@ class Checks:
         return History(database, self.generations)
 
     def includes(self, machine: Site, origin: Origin, values: list[int]) -> None:
-        """Check that ``origin``, which was taken as the newest position, includes these
-        acknowledged writes (H3)."""
+        """Check that the position ``origin``, which was taken as the newest one of its database,
+        includes all of these acknowledged writes (H3)."""
         if missing := set(values).difference(self.generations.rows(machine, origin) or ()):
             raise Violation("H3", f"{origin} lacks the acknowledged writes {sorted(missing)}")
 
     def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]:
-        """Note that a fork begins. Returns a function that checks the response, given whether the
-        fork has succeeded."""
+        """Return the callback for the response to a request that forks ``origin`` into the database
+        ``internal``. It takes whether the fork has succeeded, and if so checks that enough nodes
+        have stored the origin (H6)."""
 
         def responded(done: bool) -> None:
             if done:
@@ -151,7 +162,8 @@ class Checks:
                 check(machine, row)
 
     def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
-        """Check the databases that a step touched, and the quorum behind each message."""
+        """Check one step of a node's engine: the invariants of each database that its effects name,
+        and that each decision in its messages has the majority that it needs."""
         for action in output.actions:
             if type(action) in OF_DATABASE:
                 for violation in invariants.of_database(state, cast("Any", action).incarnation):
@@ -164,7 +176,7 @@ class Checks:
         if self.asleep:
             quiet.check_idle(machine.name, output)
 
-    def _promise(self, machine: Site, row: EpochPromise) -> None:
+    def _check_epoch_promise(self, machine: Site, row: EpochPromise) -> None:
         key = (machine.name, row.incarnation)
         before = self._promised.get(key, -1)
         if row.epoch < before:
@@ -174,7 +186,7 @@ class Checks:
         self._promised[key] = row.epoch
         self.quorums.promise(machine.peer, row)
 
-    def _name(self, machine: Site, row: NamePromise) -> None:
+    def _check_name_promise(self, machine: Site, row: NamePromise) -> None:
         key = (machine.name, row.internal)
         before = self._named.get(key)
         if before is not None and row.attempt < before:
@@ -194,8 +206,9 @@ class Checks:
         self.quorums.name(machine.peer, row)
 
     def _check_end_of_change(self, machine: Site, row: Record) -> None:
-        """Check that a record gives up its last candidate only if all its members vote. It would
-        otherwise claim a redundancy that the Raft group does not have."""
+        """Check that when a record drops its last candidate (a new member that has not joined yet),
+        all remaining members are voters in the Raft group. The record would otherwise claim more
+        replicas than the group has."""
         before = self.quorums.newest(row)
         if row.stamp <= before.stamp or row.generation != before.generation:
             return
@@ -209,10 +222,10 @@ class Checks:
             what = f"{row.creation.internal} loses its last candidate"
             raise Violation("redundancy", f"{what}, although {voteless} have no vote")
 
-    def _record(self, machine: Site, row: Record) -> None:
+    def _check_record(self, machine: Site, row: Record) -> None:
         """Check a record that has become durable. Each epoch must have one writer, because two
         would produce versions that cannot be ordered. Records of the same version must be equal,
-        apart from their separate registers (P5)."""
+        apart from the fields that change independently of the version, such as the members (P5)."""
         self._check_end_of_change(machine, row)
         self.quorums.record(machine.peer, row)
         self.generations.record(machine, row)
@@ -235,11 +248,11 @@ class Checks:
         first, stored = self._versions.setdefault((row.incarnation, version), (row, set[str]()))
         stored.add(machine.name)
         if "quarantined" in (row.phase, first.phase):
-            # The quarantine is a register of its own, like the members, so it may differ within one
-            # version (P15).
+            # A quarantine, like the members, changes independently of the version, so two records
+            # of one version may differ in it (P15).
             first = quarantined(first)
             row = quarantined(row)
-        facts = evolve(
+        expected = evolve(
             first,
             members=row.members,
             stamp=row.stamp,
@@ -252,7 +265,7 @@ class Checks:
         )
         if (
             row is not first
-            and row != facts
+            and row != expected
             and (row.incarnation, version.writer) not in self._restored
         ):
             raise Violation(
@@ -272,13 +285,13 @@ class Checks:
 
         return responded
 
-    def _limit(self, machine: Site, row: AppLimit) -> None:
+    def _check_limit(self, machine: Site, row: AppLimit) -> None:
         version = row.change, row.store
         if version < self._limits.get((machine.name, row.key), version):
             raise Violation("R69", f"{machine.name} went back to an older limit: {row}")
         self._limits[machine.name, row.key] = version
 
-    def _key(self, machine: Site, row: ApiKey) -> None:
+    def _check_api_key(self, machine: Site, row: ApiKey) -> None:
         """Check that an API key never changes, on any node, and that no node undoes a revocation
         (P23)."""
         unrevoked = evolve(row, revoked=False)
@@ -293,8 +306,8 @@ class Checks:
             )
 
     def wiped(self, machine: Site) -> None:
-        """Forget the promises that were lost with this disk. Those of the other nodes suffice
-        (P61).
+        """Note that this machine's disk was wiped or rolled back, and forget the promises that it
+        had stored. Those of the other nodes suffice (P61).
 
         Also forget records that only this machine had stored, unless its new disk has them. No peer
         can report that it has used those epochs (P62), so it may write the same versions again.
@@ -316,8 +329,9 @@ class Checks:
                 del self._versions[key]
 
     def roll_back(self, machine: Site) -> None:
-        """Forget the creations that this machine coordinated. A rolled-back store may repeat its
-        last attempts if no peer knew how far it had got (P62)."""
+        """Note that this machine's store was rolled back to a backup, and which peers can detect
+        that. Forget the database creations that it has coordinated, because it may repeat its last
+        attempts if no peer knew of them (P62)."""
         self._creations = {
             key: creation
             for key, creation in self._creations.items()
@@ -329,21 +343,26 @@ class Checks:
             self._restored |= {
                 (key, store) for key, replica in replicas.items() if replica.rolled_back
             }
-        own = _promises(machine, "identity")
+        own = _promise_count(machine, "identity")
         others = machine.sites.values()
-        witnesses = {site.peer for site in others if _promises(site, f"known/{machine.peer}") > own}
+        witnesses = {
+            site.peer for site in others if _promise_count(site, f"known/{machine.peer}") > own
+        }
         self.quorums.roll_back(machine.peer, witnesses)
 
     # Where processes begin and end.
 
     def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
-        """Check that a start comes only after the exit of its predecessor was observed (P41), and
-        after all readers of the sealed copy have ended (P34)."""
+        """Check that a node starts an rqlited only after it has observed the exit of the previous
+        one (P41), and after all reads of the hibernating replica's file have ended (P34).
+
+        ``readers`` is the number of such reads in progress, and ``runs`` is whether the exit of the
+        previous process is still unobserved."""
         if start.mode == "bootstrap":
-            self._bootstraps(machine, start)
+            self._check_bootstrap(machine, start)
         elif start.mode == "join" or machine.disk.directory(start.incarnation) is not None:
-            # A restart without a directory runs no process. A node's twin may try one, while the
-            # node itself has yet to bootstrap (P63).
+            # A restart without a directory runs no process, so it does not count. A second process
+            # with this node's peer id may try one while the node itself has yet to bootstrap (P63).
             self._ran.add(start.node_id)
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
@@ -359,7 +378,7 @@ class Checks:
                 "predecessor is seen",
             )
 
-    def _bootstraps(self, machine: Site, start: Start) -> None:
+    def _check_bootstrap(self, machine: Site, start: Start) -> None:
         """Check that a member which has run never begins again with a blank log (P12). The
         exception is a member whose store was rolled back, if too few other nodes can detect that
         (P62). Nor may two processes under one peer id both bootstrap, in whatever order (P63)."""
@@ -371,8 +390,8 @@ class Checks:
             raise Violation("P12", f"{machine.name} bootstraps {what}")
 
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
-        """Check that an rqlited gets SIGTERM for a sleep only when no worker has a query in flight
-        (P30)."""
+        """Check that an rqlited gets SIGTERM for a hibernation only when no worker has a query in
+        flight (P30). ``inside`` is the number of such queries."""
         replica = state.replicas.get(rqlited.start.incarnation)
         if replica is None or replica.state != ASLEEP:
             return
@@ -403,19 +422,20 @@ class Checks:
             replica = state.replicas.get(incarnation)
             if replica is None or replica.state != ASLEEP or replica.process.state != "none":
                 continue
-            self._has_no_process(machine, incarnation, internal)
+            self._check_no_process(machine, incarnation, internal)
 
-    def _has_no_process(self, machine: Site, incarnation: str, internal: str) -> None:
+    def _check_no_process(self, machine: Site, incarnation: str, internal: str) -> None:
         directory = machine.disk.directory(incarnation)
         if directory is not None and directory.pid:
             raise Violation(
                 "R42", f"{internal} sleeps, and pid {directory.pid} runs on its directory"
             )
 
-    # From time to time, and at rest.
+    # Periodically, and at rest: at the end of a run, when the faults are over and no work is left.
 
     def scan(self, machine: Machine) -> None:
-        """Check everything on a running node that has stepped since the last scan."""
+        """Check all invariants of this machine's node. This is skipped if the node is not running,
+        or its engine has made no step since the last scan."""
         node = machine.node
         if node is None or not node.alive or not node.booted or not node.stepped:
             return
@@ -444,8 +464,9 @@ class Checks:
                 )
 
     def agreed(self, cluster: list[Machine]) -> None:
-        """Check a cluster at rest. All its nodes must have the same directory, API keys and limits,
-        and each name may have only one living incarnation (P10, P15)."""
+        """Check a cluster at the end of a run. All its nodes must have the same directory of
+        databases, API keys and limits, and each name may have only one living incarnation (P10,
+        P15)."""
         nodes = {
             machine.name: machine.node.engine.state
             for machine in cluster
@@ -466,15 +487,10 @@ class Checks:
                         "P10",
                         f"{name} knows {len(living)} living incarnations of {internal}: {living}",
                     )
-        if (
-            len(
-                {
-                    tuple(sorted(state.keys.items(), key=lambda item: item[0]))
-                    for state in nodes.values()
-                }
-            )
-            > 1
-        ):
+        distinct_key_sets = {
+            tuple(sorted(state.keys.items(), key=lambda item: item[0])) for state in nodes.values()
+        }
+        if len(distinct_key_sets) > 1:
             raise Violation("api-keys", f"{', '.join(nodes)} know other API keys at rest")
         if len({frozenset(state.quotas.values()) for state in nodes.values()}) > 1:
             raise Violation("R69", f"{', '.join(nodes)} have different limits at rest")
@@ -485,8 +501,9 @@ class Checks:
             )
 
     def rest(self, machine: Machine, longest: int) -> None:
-        """Check a quiescent machine. No request may have waited for more than ``longest`` µs, the
-        workers must know their node's API keys, and no hibernating database may have a process."""
+        """Check a machine at the end of a run, when no work is left. No request may have waited for
+        more than ``longest`` µs, the workers must know their node's API keys, and no hibernating
+        database may have a process."""
         self.scan(machine)
         node = machine.node
         if node is None or not node.alive:
@@ -508,7 +525,7 @@ class Checks:
                 )
         for replica in node.engine.state.replicas.values():
             if replica.state == ASLEEP and replica.process.state == "none":
-                self._has_no_process(
+                self._check_no_process(
                     machine,
                     replica.incarnation,
                     replica.internal,

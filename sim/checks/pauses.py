@@ -1,9 +1,10 @@
-"""Checks leases (P80), and the leaders and followers of a healed world (P81).
+"""Checks read leases (P80), and the leaders and followers after all faults have ended (P81).
 
-``client_history`` checks that reads are current. But a broken promise makes a read stale only if an
-election and a write follow within the lease, so leases have a check of their own. The other checks
-concern liveness, which Raft's timers no longer provide, and needless work. That a leader without a
-majority releases its requests is checked where it holds them, in :mod:`sim.rqlite.raft`.
+``client_history`` checks that reads are current. But a follower that breaks its promise not to vote
+during a lease makes a read stale only if an election and a write follow within the lease, so leases
+have a check of their own. The other checks concern liveness, which Raft does not provide here
+because its timers are off, and needless work. That a leader without a majority releases its
+requests is checked where it holds them, in :mod:`sim.rqlite.raft`.
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ from sim.world.network import NORMAL, Conditions
 from sim.world.world import World
 
 Run = Callable[[World, int, Callable[[World], bool] | None], None]
-"""Lets time pass until the given time, or until the condition holds."""
+"""A function that runs the simulated world until the given time in µs, or until the condition holds
+if there is one."""
 SLOW: Final = Conditions(0.0, 0.0, 150 * MILLISECOND)
-"""A network in which a response takes long enough for requests to be repeated, and for queries to
-suspect their leader, but not as long as a read waits for its lease."""
+"""Network conditions in which a message takes up to 150 ms. That is slow enough for requests to be
+repeated, and for queries to suspect their leader, but shorter than a read waits for its lease."""
 
 
 def watch(world: World) -> None:
@@ -34,8 +36,9 @@ def watch(world: World) -> None:
 
 
 def _check_leases(world: World, leader: Member) -> None:
-    """Check that no worker of another node has a lease for a database that has just elected a
-    leader. A lost disk takes its promises along."""
+    """Check that when ``leader`` is elected, no gateway worker on another machine still has a read
+    lease for its database. This is skipped if a disk was lost or a peer id is used twice, because
+    the promises behind a lease may then be lost."""
     machines = world.machines.values()
     if world.twins or any(machine.lost_data for machine in machines):
         return
@@ -49,18 +52,19 @@ def _check_leases(world: World, leader: Member) -> None:
 def check(world: World, run: Run, health_interval: int) -> None:
     """Check that each group that runs gets a leader, that all its members follow that leader and
     have its log, and that it is paused, all without a query. Then check that reads resume nothing,
-    and that a write needs no election. Some repairs come with the heartbeats."""
+    and that a write needs no election. The time allowed grows with ``health_interval`` (µs),
+    because some repairs are triggered by the nodes' heartbeats."""
     within = (HEALTH_MISSES + 1) * health_interval + 2 * BACKOFF
-    run(world, world.schedule.now + within, lambda _: not _stuck(world))
-    for what in _stuck(world):
+    run(world, world.schedule.now + within, lambda _: not _problems(world))
+    for what in _problems(world):
         raise Violation("P81", what)
     if _clients(world) and quiescence.quiet(world):
         _check_reads(world, run)
         _check_writes(world, run)
 
 
-def _groups(world: World) -> list[Group]:
-    """Return the Raft groups that have a stopped member."""
+def _paused_groups(world: World) -> list[Group]:
+    """Return the Raft groups in which a node has paused its rqlited with SIGSTOP."""
     return [
         group
         for group in world.groups.all
@@ -68,8 +72,8 @@ def _groups(world: World) -> list[Group]:
     ]
 
 
-def _stuck(world: World) -> list[str]:
-    found: list[str] = []
+def _problems(world: World) -> list[str]:
+    problems: list[str] = []
     for group in world.groups.all:
         members = [member for member in group.running.values() if not member.stop_reason]
         if not group.replicated or not members or not group.quorum(members[0]):
@@ -79,12 +83,12 @@ def _stuck(world: World) -> list[str]:
         cluster = world.clusters[machine.settings.config.cluster]
         if data_loss.directory(cluster) or data_loss.replicas(world, cluster, internal):
             continue
-        if fault := _fault_of(group, members):
-            found.append(f"{internal} {fault}")
-    return found
+        if problem := _problem_of(group, members):
+            problems.append(f"{internal} {problem}")
+    return problems
 
 
-def _fault_of(group: Group, members: list[Member]) -> str:
+def _problem_of(group: Group, members: list[Member]) -> str:
     if (leader := group.leader) is None:
         return "has a connected majority, and no leader"
     for member in members:
@@ -98,13 +102,14 @@ def _fault_of(group: Group, members: list[Member]) -> str:
 
 
 def _clients(world: World) -> list[tuple[Client, Group]]:
-    """Return the clients of the paused databases that never hibernate, since a sleep would resume
-    them at any time."""
+    """Return each client of a paused database, with that database's Raft group. Clients whose node
+    hibernates idle databases are left out, because a hibernation could resume the group at any
+    time."""
     return [
         (client, group)
         for client in world.clients.values()
         if not client.machine.settings.config.hibernation_timeout
-        for group in _groups(world)
+        for group in _paused_groups(world)
         for member in list(group.running.values())[:1]
         if member.start.internal == client.internal
     ]
@@ -116,8 +121,8 @@ def _all_ended(world: World) -> bool:
 
 
 def _check_reads(world: World, run: Run) -> None:
-    # Gateways may still use a stand-in that a query from the time of the faults has chosen, and it
-    # needs rqlited.
+    # Wait until the gateways have forgotten any follower that stood in for the leader during the
+    # faults, because reads on such a follower go through the Raft log.
     run(world, world.schedule.now + timings.QUERY_TIMEOUT, _all_ended)
     run(world, world.schedule.now + timings.STAND_IN_TTL, None)
     clients = _clients(world)
@@ -130,7 +135,7 @@ def _check_reads(world: World, run: Run) -> None:
         world.network.conditions = NORMAL
         if failed := [read for read in reads if read.verdict != "ok"]:
             raise Violation("liveness", f"{kind} of the paused {failed[0].database} get no answer")
-        # A leader's first read passes a barrier.
+        # A new leader's first read always goes through the log, so it is exempt.
         if kind != "first reads" and before != [group.index for group in groups]:
             raise Violation("needless-resume", f"{kind} have gone through Raft's log")
 

@@ -18,7 +18,8 @@ from sim.world.world import World
 
 STABLE: Final = ("active", "idle", "hibernating")
 LATE: Final = 1 * SECOND
-"""A heartbeat that was sent in time has arrived after this delay."""
+"""The allowance in µs for the network's delay: a heartbeat counts as missed only when it is overdue
+by more than this."""
 
 
 def settled(world: World) -> bool:
@@ -29,7 +30,7 @@ def settled(world: World) -> bool:
 
 def agreed(world: World) -> bool:
     """Return whether the nodes of each cluster have the same directory."""
-    return all(map(_same, world.clusters.values()))
+    return all(map(_have_same_directory, world.clusters.values()))
 
 
 def asleep(world: World) -> bool:
@@ -39,41 +40,42 @@ def asleep(world: World) -> bool:
 
 
 def stay_asleep(world: World) -> bool:
-    """Return whether the world is :func:`asleep`, and no start waits for its next attempt."""
-    states = _states(list(world.machines.values()))
+    """Return whether no rqlited runs, the nodes of each cluster have the same directory, and no
+    node is waiting to start an rqlited."""
+    states = _running_states(list(world.machines.values()))
     return asleep(world) and not any(state.awake for state in states)
 
 
 def none_hangs(world: World) -> bool:
-    """Return whether every start that a fault has made hang is over."""
+    """Return whether no rqlited is still hanging in its start because of an injected fault."""
     machines = world.machines.values()
     return not any(process.hangs for machine in machines for process in machine.processes.values())
 
 
 def uploaded(world: World) -> bool:
     """Return whether no node has an upload or an eviction pending."""
-    states = _states(list(world.machines.values()))
+    states = _running_states(list(world.machines.values()))
     return not any(state.uploads or state.evict_at for state in states)
 
 
 def repairing(world: World) -> bool:
     """Return whether the members of a hibernating database are being changed (P69)."""
-    return any(state.repairs for state in _states(list(world.machines.values())))
+    return any(state.repairs for state in _running_states(list(world.machines.values())))
 
 
 def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
-    """Return the (node, database) pairs whose rqlited waits for a quorum that hibernating members
-    with intact replicas could provide."""
-    found: set[tuple[str, str]] = set()
-    states = _states(list(world.machines.values()))
+    """Return the (node, database) pairs whose starting rqlited is waiting for a quorum, although
+    enough other members have intact replicas and would only have to be woken."""
+    waiting: set[tuple[str, str]] = set()
+    states = _running_states(list(world.machines.values()))
     for state in states:
         for incarnation, replica in state.replicas.items():
             if not replica.starting or replica.process.state != "starting" or replica.needs_copy:
                 continue
             sleepers = [state.config.peer for state in states if _sleeps_intact(state, incarnation)]
             if sleepers and enough([state.config.peer, *sleepers], replica.record):
-                found.add((state.config.peer, replica.record.creation.internal))
-    return found
+                waiting.add((state.config.peer, replica.record.creation.internal))
+    return waiting
 
 
 def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
@@ -94,24 +96,26 @@ def quiet(world: World) -> bool:
         return False
     for machine in machines:
         replicas = machine.node.engine.state.replicas if machine.node is not None else {}
-        found = [machine.disk.directory(incarnation) for incarnation in replicas]
+        directories = [machine.disk.directory(incarnation) for incarnation in replicas]
         if any(
             directory is None or directory.marker is None or not directory.complete
-            for directory in found
+            for directory in directories
         ):
             return False
         # A node whose rows are not durable yet has not sent its latest decisions.
         if not machine.disk.synced():
             return False
-    replicas = [replica for state in _states(list(machines)) for replica in state.replicas.values()]
-    left = any(
+    replicas = [
+        replica for state in _running_states(list(machines)) for replica in state.replicas.values()
+    ]
+    has_leftovers = any(
         replica.closing
         or replica.following
         or replica.membership.lost
         or replica.membership.joining
         for replica in replicas
     )
-    return settled(world) and not left and not _moving(_states(list(machines)))
+    return settled(world) and not has_leftovers and not _moving(_running_states(list(machines)))
 
 
 def _moving(states: list[NodeState]) -> bool:
@@ -131,7 +135,7 @@ def present(cluster: list[Machine]) -> list[Machine]:
     return [machine for machine in cluster if not machine.halted]
 
 
-def _states(cluster: list[Machine]) -> list[NodeState]:
+def _running_states(cluster: list[Machine]) -> list[NodeState]:
     nodes = [machine.node for machine in cluster]
     return [
         node.engine.state
@@ -140,13 +144,13 @@ def _states(cluster: list[Machine]) -> list[NodeState]:
     ]
 
 
-def _same(cluster: list[Machine]) -> bool:
-    return len({digest.root(state) for state in _states(cluster)}) == 1
+def _have_same_directory(cluster: list[Machine]) -> bool:
+    return len({digest.root(state) for state in _running_states(cluster)}) == 1
 
 
 def _settled(cluster: list[Machine]) -> bool:
-    states = _states(cluster)
-    if len(states) < len(cluster) or not _same(cluster):
+    states = _running_states(cluster)
+    if len(states) < len(cluster) or not _have_same_directory(cluster):
         return False
     if not all(machine.accepting and _has_leaders(machine) for machine in cluster):
         return False
@@ -203,8 +207,8 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
     name = cluster[0].settings.config.cluster
     dropped = {
         incarnation
-        for (whose, _database), history in world.histories.items()
-        if whose == name
+        for (cluster_name, _database), history in world.histories.items()
+        if cluster_name == name
         for incarnation in history.dropped_incarnations
     }
     for machine in present(cluster) if dropped else ():
@@ -213,10 +217,16 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
             dropped & (state.records.keys() | state.replicas.keys()) if state is not None else ()
         )
         running = {process.start.incarnation for process in machine.processes.values()}
-        left = dropped & machine.disk.directories.keys()
+        on_disk = dropped & machine.disk.directories.keys()
         if state is not None:
             # The directories that the node knows as orphans go to the trash later.
-            left -= state.orphans.keys()
-        for what, those in (("knows", known), ("runs", dropped & running), ("has data of", left)):
-            if those:
-                raise Violation("R8", f"{machine.name} still {what} {sorted(those)}, dropped")
+            on_disk -= state.orphans.keys()
+        for what, incarnations in (
+            ("knows", known),
+            ("runs", dropped & running),
+            ("has data of", on_disk),
+        ):
+            if incarnations:
+                raise Violation(
+                    "R8", f"{machine.name} still {what} {sorted(incarnations)}, dropped"
+                )

@@ -1,7 +1,7 @@
 """Detects needless work while nothing fails.
 
-A retry, a restart or a veto without a client makes no query fail, so no other check would see the
-bug behind it.
+A needless retry, restart or veto of a hibernation makes no query fail, so no other check would see
+the bug behind it.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ NEEDLESS: Final = frozenset(
         *("store rolled back", "store lost", "still syncing", "no member reachable"),
     )
 )
-"""Decisions that are only needed after a fault. A sleep that a client interrupts is not among them:
-its members may then start and stop after each other."""
+"""The engine's decisions that only a fault justifies, so that they are a violation while nothing
+fails. Those that follow when a client interrupts a hibernation are not listed: members may then
+legitimately stop and start again."""
 ONCE: Final = frozenset(
     (
         "epoch lost",
@@ -31,7 +32,8 @@ ONCE: Final = frozenset(
         "creation requested again",
     )
 )
-"""Decisions that may still occur while nothing fails, as a late result of an earlier fault."""
+"""Decisions that also result from faults, but may come long after the fault has ended. So they are
+forbidden only in runs that have no faults at all."""
 VALID_VETOES: Final = (
     "a query",
     "active here",
@@ -40,7 +42,8 @@ VALID_VETOES: Final = (
     COPYING,
     "since the leader was asked",
 )
-"""Valid reasons to abort a sleep: a query, a lagging member, a wake being recorded, or a repair."""
+"""Parts of the reasons for which a member may veto a hibernation while nothing fails: a query, a
+lagging member, a wake that is being recorded, or a repair."""
 
 
 def check_decision(node: str, decision: Decision) -> None:
@@ -56,8 +59,8 @@ def check_decision(node: str, decision: Decision) -> None:
 
 
 def check_idle(node: str, output: Effects) -> None:
-    """Raise Violation for any activity while all databases hibernate. Heartbeats are allowed, and
-    so is storing what they report about a peer's store."""
+    """Raise Violation if a step of a node's engine does anything while all databases hibernate.
+    Heartbeats are allowed, and so is storing what they report about a peer's store."""
     activity = [type(send.message).__name__ for send in output.sends]
     activity += [
         type(message).__name__

@@ -3,7 +3,8 @@
 A replica counts by what is on its machine's disk and in Raft's configuration, and not because a
 record lists it. A database may lack one only if one of these facts explains it:
 
-- No further node could host it: each is a holder, halted, retired, being decommissioned or full.
+- No further node could host it: each has a replica already, or is halted, retired, being
+  decommissioned or full.
 - A member has halted and is not retired, and ``replace_after`` says never to replace it.
 - The faults have destroyed the database or the directory (:mod:`sim.checks.data_loss`).
 """
@@ -62,8 +63,8 @@ def _shortfalls(world: World) -> Iterator[str]:
 
 
 def _holds(world: World, machine: Machine, state: NodeState, record: Record) -> bool:
-    """Return whether this machine could vote and serve the database, without a copy from another
-    member."""
+    """Return whether this machine has a usable replica of the database: it could vote and serve
+    queries without first copying the data from another member."""
     member = record.member(machine.peer)
     replica = state.replicas.get(record.incarnation)
     if member is None or not member.raft or replica is None or replica.needs_copy:

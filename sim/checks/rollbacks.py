@@ -1,9 +1,10 @@
 """Notes when a member whose data directory was rolled back helps to elect a leader that lacks
 committed rows (P71).
 
-The database then has two pasts, so its reads are no longer checked. No protocol can prevent that
-while every witness is absent (``specs/design/failures.md``). Scenarios in which a witness can be
-reached expect that :data:`FORKED` never happens. The bucket as a witness is not modelled.
+The database's writes then diverge into two sequences, so its reads are no longer checked. No
+protocol can prevent that while every *witness*, a node that could detect the rollback, is absent
+(``specs/design/failures.md``). Scenarios in which a witness can be reached expect that
+:data:`FORKED` never happens. The bucket as a witness is not modelled.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ FORKED: Final = "its new leader lacks committed rows"
 
 
 def watch(world: World) -> None:
-    """Notify the client history of each database that gets a second past."""
+    """Install a callback that stops the checking of a database's reads once it has elected a leader
+    that lacks committed rows."""
 
     def on_fork(_incarnation: str, internal: str) -> None:
         world.note("", internal, FORKED)

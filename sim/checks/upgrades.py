@@ -25,10 +25,14 @@ def durable(machine: Site, row: ClusterVersion) -> None:
     stored = {name: _stored(site) for name, site in machine.sites.items()}
     if any(versions is not None and versions.active >= row.active for versions in stored.values()):
         return
-    for name, theirs in stored.items():
-        counted = f"known/{name}" in machine.disk.rows and not machine.sites[name].lost_data
-        if counted and (theirs is None or theirs.prepared < row.active):
-            raise Violation("P75", f"{machine.name} uses version {row.active}; {name} has {theirs}")
+    for name, their_versions in stored.items():
+        must_have_prepared = (
+            f"known/{name}" in machine.disk.rows and not machine.sites[name].lost_data
+        )
+        if must_have_prepared and (their_versions is None or their_versions.prepared < row.active):
+            raise Violation(
+                "P75", f"{machine.name} uses version {row.active}; {name} has {their_versions}"
+            )
 
 
 def check(world: World) -> None:
@@ -39,9 +43,11 @@ def check(world: World) -> None:
             machine.node.engine.state for machine in cluster if machine.node and machine.node.alive
         ]
         versions = {(state.versions.prepared, state.versions.active) for state in states}
-        able = {state.config.peer for state in states if state.versions.newest >= max(versions)[0]}
+        support_newest = {
+            state.config.peer for state in states if state.versions.newest >= max(versions)[0]
+        }
         if len({active for _, active in versions}) > 1 or (
-            all(able.issuperset(state.known) for state in states)
+            all(support_newest.issuperset(state.known) for state in states)
             and any(prepared != active for prepared, active in versions)
         ):
             raise Violation("P75", f"at the end, (prepared, active) are {sorted(versions)}")

@@ -1,7 +1,9 @@
 """Scenario generators for ``python -m sim fuzz --profile NAME``. Read ``cluster`` first.
 
 Each generator aims at situations that the others rarely reach. A seed must keep its meaning, so a
-choice that is added to a generator draws from a random stream of its own.
+choice that is added to a generator draws from a random stream of its own. For the same reason
+the number and the order of the draws must not change, which is why some values are drawn and then
+not used. An entry that is listed several times in a choice is that much more likely.
 
 - ``basic``, ``cluster``: general faults, on one node or many.
 - ``creations``, ``members``, ``replacements``, ``drops``, ``restores``, ``operators``: faults

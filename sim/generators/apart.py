@@ -14,6 +14,7 @@ from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 
 SECOND: Final = limits.SECOND
 FORMED: Final = 6 * SECOND
+"""The time at which the first client begins, by which the nodes have found each other."""
 LASTS: Final = 75 * SECOND
 
 
@@ -21,25 +22,20 @@ def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/apart/{seed}")
     count = rng.choice((3, 4, 5))
     names = tuple(f"n{i}" for i in range(1, count + 1))
-    victim, *others = names if rng.random() < 0.6 else rng.sample(names, count)
+    # Prefer the first node as the victim, because it usually coordinates.
+    order = names if rng.random() < 0.6 else rng.sample(names, count)
+    victim, *others = order
     side = (victim,)
     if rng.random() < 0.5:
-        # One peer still reaches the victim, and must not wait for it as a coordinator.
+        # Put one peer on the victim's side. It still reaches the victim, but must not wait for it
+        # as a coordinator.
         side = (victim, others[0])
-    parted = [
-        Fault(
-            "partition" if way != "hold" else "hold",
-            "out" if way == "hold" else way,
-            at * SECOND,
-            node=victim,
-            side=side,
-            lasts=24 * SECOND,
-        )
-        for at, way in (
-            (12, rng.choice(("out", "in", "both"))),
-            (44, rng.choice(("out", "in", "hold"))),
-        )
-    ]
+    first = rng.choice((("partition", "out"), ("partition", "in"), ("partition", "both")))
+    second = rng.choice((("partition", "out"), ("partition", "in"), ("hold", "out")))
+    faults = (
+        Fault(*first, 12 * SECOND, node=victim, side=side, lasts=24 * SECOND),
+        Fault(*second, 44 * SECOND, node=victim, side=side, lasts=24 * SECOND),
+    )
     return Scenario(
         title=f"generated from seed {seed}: {' and '.join(side)} cut off from "
         f"{count - len(side)} others",
@@ -64,5 +60,5 @@ def scenario(seed: int) -> Scenario:
             )
             for number, node in enumerate((*others, *others))
         ),
-        faults=tuple(parted),
+        faults=faults,
     )

@@ -13,12 +13,15 @@ from protocol.limits import MILLISECOND, SECOND
 from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Traffic
 
 GROWS: Final = 10 * SECOND
+"""The time at which the additional nodes join."""
 CLIENTS_END: Final = 45 * SECOND
 BALANCED: Final = 170 * SECOND
-"""This leaves time for a candidate that a fault has left behind to expire."""
+"""The time by which the cluster must be balanced, so that no move or handover begins later. It is
+late enough for a candidate replica that a fault has left behind to expire."""
 ENDS: Final = BALANCED + 25 * SECOND
-STEPS: Final = ("move requested", "handover begun")
-MOMENTS: Final = (*STEPS, "candidate nominated", "copy complete", "RemoveVoters")
+BALANCING_DECISIONS: Final = ("move requested", "handover begun")
+"""The decisions with which the move of a replica, or the handover of a leadership, begins."""
+MOMENTS: Final = (*BALANCING_DECISIONS, "candidate nominated", "copy complete", "RemoveVoters")
 FAULTS: Final = (
     ("crash", "machine"),
     ("stop", "node"),
@@ -49,7 +52,7 @@ def scenario(seed: int) -> Scenario:
     starts = [Fault("start", "node", GROWS, name) for name in machines.late]
     faults = [_fault(rng, names) for _ in range(rng.choice((0, 2, 5)))]
     expect = [Expect("spread", times=2)]
-    expect += [Expect("never", text=step, after=BALANCED) for step in STEPS]
+    expect += [Expect("never", text=step, after=BALANCED) for step in BALANCING_DECISIONS]
     if not faults:
         expect.append(Expect("failed", times=0))
     return Scenario(

@@ -56,7 +56,7 @@ FAULTS = (
     ("repeat", "Probed"),
     ("repeat", "ProcessReady"),
 )
-SLEEP = (
+SLEEP_MOMENTS = (
     "sleep sealed",
     "sleep sealed",
     "wakeup request received",
@@ -64,12 +64,13 @@ SLEEP = (
     "ReadSealed",
     "Start",
 )
+"""The events of a hibernation or a wake at which a reader of a sealed copy may begin."""
 LASTS = 30 * limits.SECOND
 
 
 def traffic(rng: Random) -> Traffic:
-    """Draw the clients of one database. They send a single query, a flood, a stream or a slow
-    statement."""
+    """Draw the clients of one database. They send a single query, many at once, one at regular
+    intervals, or one slow read."""
     at = rng.randrange(500, 25_000) * MS
     database = rng.choice(DATABASES)
     writes = rng.choice((0.0, 0.5, 1.0))
@@ -89,10 +90,10 @@ def traffic(rng: Random) -> Traffic:
 
 
 def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
-    """Draw readers of hibernating databases, which begin between ``first`` and ``last`` µs or at a
-    moment of a sleep or a wake."""
+    """Draw up to four clients whose reads a hibernating database's sealed copy may answer. Each
+    begins between ``first`` and ``last`` µs, or at an event of a hibernation or a wake."""
     rng = Random(f"torpor/readers/{seed}")
-    found: list[Traffic] = []
+    clients: list[Traffic] = []
     for _ in range(rng.choice((0, 0, 1, 2, 4))):
         reader = Traffic(
             rng.choice(DATABASES[:2]),
@@ -103,15 +104,18 @@ def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traff
             cold=True,
         )
         if rng.random() < 0.5:
-            at = Moment(rng.choice(SLEEP), rng.randrange(1, 5), rng.choice((0, 1, 40, 400)) * MS)
-            found.append(evolve(reader, at=at, queries=rng.choice((1, 10))))
+            at = Moment(
+                rng.choice(SLEEP_MOMENTS), rng.randrange(1, 5), rng.choice((0, 1, 40, 400)) * MS
+            )
+            clients.append(evolve(reader, at=at, queries=rng.choice((1, 10))))
         else:
-            found.append(evolve(reader, every=rng.choice((50, 700)) * MS, until=last))
-    return tuple(found)
+            clients.append(evolve(reader, every=rng.choice((50, 700)) * MS, until=last))
+    return tuple(clients)
 
 
 def fault(rng: Random) -> Fault:
-    """Draw one fault, which comes at a fixed time or at a moment of the protocol."""
+    """Draw one fault for a single node. It comes at a fixed time, or at one of the events in
+    ``MOMENTS``."""
     verb, target = rng.choice(FAULTS)
     at: int | Moment = rng.randrange(0, 28_000) * MS
     if rng.random() < 0.6:
@@ -152,7 +156,7 @@ def scenario(seed: int, faults: int | None = None) -> Scenario:
 
 # --- many nodes -----------------------------------------------------------------------------------
 
-TOGETHER = (
+CLUSTER_FAULTS = (
     ("kill", "rqlited"),
     ("kill", "node"),
     ("pause", "rqlited"),
@@ -167,12 +171,16 @@ TOGETHER = (
     ("partition", "in"),
     ("partition", "out"),
     ("hold", "both"),
-    *(("hold", "out"), ("disturb", "network"), ("disturb", "network"), ("slow", "disk")),
+    ("hold", "out"),
+    ("disturb", "network"),
+    ("disturb", "network"),
+    ("slow", "disk"),
 )
-"""The faults for scenarios with several nodes. None of them loses a disk, because the databases on
-that disk would not hibernate until the member is replaced."""
+"""The faults for scenarios with several nodes, as (verb, target). None of them wipes a disk,
+because the databases on that disk would not hibernate until the member is replaced."""
 FORMED = 4 * limits.SECOND
-"""The time by which the nodes have found each other."""
+"""The time at which clients and faults begin in a cluster, by which the nodes have found each
+other."""
 
 
 def together(seed: int, nodes: int = 0) -> Scenario:
@@ -215,7 +223,7 @@ def _traffic_somewhere(rng: Random, machines: Machines) -> Traffic:
 
 
 def _fault_somewhere(rng: Random, machines: Machines) -> Fault:
-    verb, target = rng.choice(TOGETHER)
+    verb, target = rng.choice(CLUSTER_FAULTS)
     at: int | Moment = FORMED + rng.randrange(0, 55_000) * MS
     if rng.random() < 0.5 and verb not in ("disturb", "slow"):
         at = Moment(
@@ -223,7 +231,8 @@ def _fault_somewhere(rng: Random, machines: Machines) -> Fault:
             rng.randrange(1, 6),
             rng.choice((0, 0, 5, 400)) * MS,
         )
-    side = tuple(rng.sample(machines.names, rng.randrange(1, len(machines.names))))
+    side_size = rng.randrange(1, len(machines.names))
+    side = tuple(rng.sample(machines.names, side_size))
     disturbs = verb == "disturb"
     return Fault(
         verb,

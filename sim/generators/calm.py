@@ -16,10 +16,10 @@ from sim.scenario.scenario import Expect, Machines, Scenario, Traffic
 SECOND: Final = limits.SECOND
 FORMED: Final = 8 * SECOND
 ENDS: Final = 60 * SECOND
-"""No client sends a query after this time."""
-SOON: Final = 2 * SECOND
-"""The time limit for a creation or a wake on idle machines. It is shorter than any retry timeout,
-so an operation that needs a retry exceeds it."""
+"""The time after which no client sends a query."""
+MAX_WAIT: Final = 2 * SECOND
+"""The longest time that any query may take, even if it creates or wakes its database. This is
+shorter than every retry timeout, so an operation that needed a retry fails the scenario."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -39,9 +39,9 @@ def scenario(seed: int) -> Scenario:
             hibernation_timeout=timeout,
             workers=rng.choice((1, 2)),
         ),
-        workload=tuple(_sessions(rng, names) for _ in range(rng.choice((1, 2, 4, 6)))),
+        workload=tuple(_client(rng, names) for _ in range(rng.choice((1, 2, 4, 6)))),
         expect=(
-            Expect("slowest", within=SOON),
+            Expect("slowest", within=MAX_WAIT),
             Expect("answered", times=-1),
             Expect("processes", times=0, at=ENDS + 4 * timeout + SECOND),
             *(Expect("never", text=event, after=FORMED) for event in sorted(NEEDLESS | ONCE)),
@@ -49,8 +49,9 @@ def scenario(seed: int) -> Scenario:
     )
 
 
-def _sessions(rng: Random, names: tuple[str, ...]) -> Traffic:
-    """Draw a client that returns periodically, sometimes during a sleep and sometimes after it."""
+def _client(rng: Random, names: tuple[str, ...]) -> Traffic:
+    """Draw a client that queries at a random fixed interval, so that some of its queries arrive
+    while the database is going to sleep, and others after that."""
     at = FORMED + rng.randrange(0, 9_000) * limits.MILLISECOND
     every = rng.randrange(300, 9_000) * limits.MILLISECOND
     return Traffic(

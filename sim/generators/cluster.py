@@ -19,9 +19,10 @@ from sim.generators.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
 FORMED: Final = 11 * limits.SECOND
-"""The time by which the second heartbeat has passed, so that each node knows that its peers see it
-as live."""
+"""The time at which clients and faults begin. By then each node has had a second heartbeat from its
+peers, and so knows that they see it as live."""
 FAULTY: Final = 60 * limits.SECOND
+"""The length of the period with clients and faults."""
 ENDS: Final = FORMED + FAULTY
 MIN_FAULTS: Final = 5
 
@@ -44,7 +45,8 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
         ("repeat", "GateAck"),
         ("repeat", "Probed"),
         ("repeat", "ProcessReady"),
-        *(("repeat", "Snapshotted"), ("repeat", "Used")),
+        ("repeat", "Snapshotted"),
+        ("repeat", "Used"),
     ),
     "disk lost": (("wipe", "disk"),),
     "store rolled back": (("rollback", "store"),),
@@ -52,8 +54,8 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
 """The kinds of faults that a seed may enable, each with its verbs and targets. The target ``room``
 stands for all machines at once."""
 
-LOCAL: Final = ("new database serves", "commit ignored", "rqlited failed", *MOMENTS)
-"""The moments of the protocol for which a fault may wait."""
+FAULT_MOMENTS: Final = ("new database serves", "commit ignored", "rqlited failed", *MOMENTS)
+"""The names of the inputs, effects and decisions at which a fault may be injected."""
 
 
 def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario:
@@ -74,21 +76,18 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         drift=rng.choice((0, 200)),
         late=(f"n{count}",) if late else (),
     )
-    drawn_kinds = _enabled(rng)
-    enabled = dict.fromkeys(kinds, 1.0) or drawn_kinds
-    faults = [
-        _fault(rng, machines, rng.choice(KINDS[kind]))
-        for kind in rng.choices(
-            list(enabled), list(enabled.values()), k=MIN_FAULTS + rng.choice((0, 0, 2, 5, 10, 20))
-        )
-    ]
+    drawn_kinds = _enabled_kinds(rng)
+    enabled = dict.fromkeys(kinds, 1.0) if kinds else drawn_kinds
+    fault_count = MIN_FAULTS + rng.choice((0, 0, 2, 5, 10, 20))
+    fault_kinds = rng.choices(list(enabled), weights=list(enabled.values()), k=fault_count)
+    faults = [_fault(rng, machines, rng.choice(KINDS[kind])) for kind in fault_kinds]
     faults = spare_a_majority(faults, machines.replication_factor)
     backed_up = _nodes(faults, "rollback")
     faults += [
         Fault("backup", "disk", FORMED + rng.randrange(0, 30_000) * MS, node=node)
         for node in backed_up
     ]
-    faults += _operators(Random(f"torpor/cluster/keys/{seed}"), machines)
+    faults += _key_commands(Random(f"torpor/cluster/keys/{seed}"), machines)
     if seed % 3 == 0:
         faults += drops(f"cluster/{seed}", machines.names, DATABASES[:2], (FORMED, 45_000))
     if late:
@@ -106,33 +105,37 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
     )
 
 
-def _operators(rng: Random, machines: Machines) -> list[Fault]:
-    """In a third of the scenarios, operators create and revoke API keys on any node."""
+def _key_commands(rng: Random, machines: Machines) -> list[Fault]:
+    """Draw commands that create and revoke API keys on random nodes. Two thirds of the scenarios
+    get none."""
     if rng.random() > 1 / 3:
         return []
-    names = [f"k{n}" for n in range(rng.choice((1, 2, 5)))]
-    return [
-        Fault(verb, "key", FORMED + at * MS, node=rng.choice(machines.names), key=name)
-        for name in names
-        for verb, at in (
-            ("create", rng.randrange(0, 30_000)),
-            ("revoke", rng.randrange(1_000, 55_000)),
-        )
-        if verb == "create" or rng.random() < 0.7
-    ]
+    commands: list[Fault] = []
+    for number in range(rng.choice((1, 2, 5))):
+        key = f"k{number}"
+        created_at = FORMED + rng.randrange(0, 30_000) * MS
+        revoked_at = FORMED + rng.randrange(1_000, 55_000) * MS
+        commands.append(Fault("create", "key", created_at, rng.choice(machines.names), key=key))
+        if rng.random() < 0.7:
+            commands.append(Fault("revoke", "key", revoked_at, rng.choice(machines.names), key=key))
+    return commands
 
 
-def _enabled(rng: Random) -> dict[str, float]:
+def _enabled_kinds(rng: Random) -> dict[str, float]:
     """Draw the kinds of faults that this seed enables, each with its relative rate. At least one
     kind is enabled."""
-    kinds = list(KINDS)
-    return {kind: rng.expovariate(1) + 0.05 for kind in kinds if rng.random() < 0.4} or {
-        rng.choice(kinds): 1.0
-    }
+    rates: dict[str, float] = {}
+    for kind in KINDS:
+        if rng.random() < 0.4:
+            rates[kind] = rng.expovariate(1) + 0.05
+    if not rates:
+        rates[rng.choice(list(KINDS))] = 1.0
+    return rates
 
 
 def spare_a_majority(faults: list[Fault], replicas: int) -> list[Fault]:
-    """Turn faults that would lose acknowledged writes into crashes.
+    """Return ``faults`` with those wipes and rollbacks turned into crashes that could lose
+    acknowledged writes.
 
     Only a minority of a database's members may lose their disks. A rolled-back node makes no
     promise until *every* other member has reported its own (P62), so only one node may be rolled
@@ -140,16 +143,18 @@ def spare_a_majority(faults: list[Fault], replicas: int) -> list[Fault]:
     """
     wiped = _nodes(faults, "wipe")[: (replicas - 1) // 2]
     rolled_back = [] if wiped else _nodes(faults, "rollback")[:1]
-    spared = {"wipe": wiped, "rollback": rolled_back}
-    return [
-        fault
-        if fault.node in spared.get(fault.verb, (fault.node,))
-        else evolve(fault, verb="crash", target="machine")
-        for fault in faults
-    ]
+    allowed_nodes = {"wipe": wiped, "rollback": rolled_back}
+    safe_faults: list[Fault] = []
+    for fault in faults:
+        if fault.verb in allowed_nodes and fault.node not in allowed_nodes[fault.verb]:
+            safe_faults.append(evolve(fault, verb="crash", target="machine"))
+        else:
+            safe_faults.append(fault)
+    return safe_faults
 
 
 def _nodes(faults: list[Fault], verb: str) -> list[str]:
+    """Return the nodes of the faults with this verb, in order and without duplicates."""
     return list(dict.fromkeys(fault.node for fault in faults if fault.verb == verb))
 
 
@@ -158,14 +163,16 @@ def _clients(rng: Random, machines: Machines) -> list[Traffic]:
     members get queries too."""
     databases = DATABASES[: rng.choice((1, 1, 2, 2, 3))]
     return [
-        _sessions(rng, node, rng.choice(databases))
+        _client(rng, node, rng.choice(databases))
         for node in machines.names
         for _ in range(rng.choice((1, 1, 2, 3)))
     ]
 
 
-def _sessions(rng: Random, node: str, database: str) -> Traffic:
-    at = FORMED + rng.choice((0, rng.randrange(0, 5_000), rng.randrange(0, 50_000))) * MS
+def _client(rng: Random, node: str, database: str) -> Traffic:
+    short_delay = rng.randrange(0, 5_000) * MS
+    long_delay = rng.randrange(0, 50_000) * MS
+    at = FORMED + rng.choice((0, short_delay, long_delay))
     writes = rng.choice((0.0, 0.3, 0.7, 1.0))
     match rng.randrange(8):
         case 0:
@@ -204,14 +211,15 @@ def _when(rng: Random, verb: str) -> int | Moment:
     if verb in ("slow", "disturb") or rng.random() < 0.5:
         return FORMED + rng.randrange(0, 55_000) * MS
     after = rng.choice((0, 0, 0, 1, 5, 60, 400)) * MS
-    return Moment(rng.choice(LOCAL), rng.randrange(1, 8), after)
+    return Moment(rng.choice(FAULT_MOMENTS), rng.randrange(1, 8), after)
 
 
 def _fault(rng: Random, machines: Machines, kind: tuple[str, str]) -> Fault:
     verb, target = kind
     everybody = target == "room"
     at = FORMED + rng.randrange(0, 55_000) * MS if everybody else _when(rng, verb)
-    side = tuple(rng.sample(machines.names, rng.randrange(1, (len(machines.names) + 3) // 2)))
+    side_size = rng.randrange(1, (len(machines.names) + 3) // 2)
+    side = tuple(rng.sample(machines.names, side_size))
     disturbs = verb == "disturb"
     return Fault(
         verb,

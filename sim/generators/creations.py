@@ -14,11 +14,12 @@ from sim.generators.basic import MS
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
 FORMED: Final = 4 * SECOND
-NAMES: Final = 14
-APART: Final = 3500 * MS
+DATABASE_COUNT: Final = 14
+"""The number of databases that a scenario creates."""
+CREATION_INTERVAL: Final = 3500 * MS
 """The time between the creations of two names. It is short, so that a fault at one creation affects
 the next."""
-ENDS: Final = FORMED + (NAMES + 5) * APART
+ENDS: Final = FORMED + (DATABASE_COUNT + 5) * CREATION_INTERVAL
 
 MOMENTS: Final = (
     "create request received",
@@ -34,9 +35,9 @@ MOMENTS: Final = (
     "creation superseded",
     "node joined",
 )
-"""The moments of the protocol for which a fault may wait."""
+"""The names of the inputs, effects and decisions of a creation at which a fault may be injected."""
 NTH: Final = 24
-"""A fault waits for at most this many occurrences of its moment."""
+"""A fault is injected at the n-th occurrence of its event, where n is at most this number."""
 
 FAULTS: Final = (
     ("hold", "out"),
@@ -60,11 +61,11 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
     drawn = rng.choice((3, 5, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, (nodes or drawn) + 1))
     split = len(names) > 4 and rng.random() < 0.4
-    late = (
-        names[-(len(names) // 2) :]
-        if split
-        else tuple(sorted(rng.sample(names[1:], min(len(names) - 1, rng.choice((0, 0, 1, 2))))))
-    )
+    if split:
+        late = names[-(len(names) // 2) :]
+    else:
+        late_count = min(len(names) - 1, rng.choice((0, 0, 1, 2)))
+        late = tuple(sorted(rng.sample(names[1:], late_count)))
     machines = Machines(
         names=names,
         count=len(names),
@@ -74,8 +75,9 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
         stop_timeout=1 * SECOND,
         late=late,
     )
-    clients = [rng.sample(names, 2) for _ in range(NAMES)]
-    faults = [fault(rng, names) for _ in range(rng.choice((0, 4) if split else (4, 12, 24)))]
+    clients = [rng.sample(names, 2) for _ in range(DATABASE_COUNT)]
+    fault_counts = (0, 4) if split else (4, 12, 24)
+    faults = [fault(rng, names) for _ in range(rng.choice(fault_counts))]
     faults += [lost_message(rng, names) for _ in range(rng.choice((0, 5, 20)))]
     if split:
         faults += _split_join(rng, names, late, clients)
@@ -93,12 +95,12 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
         workload=tuple(
             Traffic(
                 f"shop/d{n}",
-                FORMED + n * APART + rng.choice((0, 0, 1, 40, 700)) * MS,
+                FORMED + n * CREATION_INTERVAL + rng.choice((0, 0, 1, 40, 700)) * MS,
                 node,
                 writes=1.0,
             )
-            for n, both in enumerate(clients)
-            for node in both
+            for n, pair in enumerate(clients)
+            for node in pair
         ),
         faults=tuple(faults),
     )
@@ -113,10 +115,13 @@ def _back(rng: Random) -> int:
 
 
 def _side(rng: Random, names: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(sorted(rng.sample(names, rng.randrange(1, len(names) // 2 + 1))))
+    size = rng.randrange(1, len(names) // 2 + 1)
+    return tuple(sorted(rng.sample(names, size)))
 
 
 def fault(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
+    """Draw a fault that is injected at an event of a creation, at the ``nth`` occurrence of that
+    event at the latest."""
     verb, target = rng.choice(FAULTS)
     return Fault(
         verb,
@@ -131,8 +136,8 @@ def fault(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
 
 
 def lost_message(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
-    """Draw a fault that loses the messages that one node sends, or receives, within a fifth of a
-    millisecond."""
+    """Draw a partition of one node that lasts only a fifth of a millisecond, so that just a few
+    messages to it, or from it, are lost."""
     node = rng.choice(names)
     return Fault(
         "partition",
@@ -145,8 +150,9 @@ def lost_message(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
 
 
 def lost_disk(rng: Random, machines: Machines, nth: int = NTH) -> list[Fault]:
-    """Wipe a disk in half of the scenarios. No disk is wiped if there are fewer than three
-    replicas, because it might be the only disk with an acknowledged write."""
+    """Draw a fault that wipes one node's disk, in half of the calls, and otherwise return an empty
+    list. With fewer than three replicas no disk is wiped, because it might be the only one with an
+    acknowledged write."""
     if machines.replication_factor < 3 or rng.random() >= 0.5:
         return []
     at = _moment(rng, nth)
@@ -166,16 +172,18 @@ def _split_join(
     side = tuple(sorted(rng.sample(early, len(early) // 2 + 1)))
     away = side[0]
     others = [name for name in names if name not in side]
-    name = rng.randrange(1, NAMES // 2)
-    clients[name : name + 2] = [[away, rng.choice(others)] for _ in range(2)]
-    return joining_apart(rng, late, side, FORMED + name * APART)
+    database_number = rng.randrange(1, DATABASE_COUNT // 2)
+    clients[database_number] = [away, rng.choice(others)]
+    clients[database_number + 1] = [away, rng.choice(others)]
+    return joining_apart(rng, late, side, FORMED + database_number * CREATION_INTERVAL)
 
 
 def joining_apart(
     rng: Random, late: tuple[str, ...], side: tuple[str, ...], query_at: int
 ) -> list[Fault]:
-    """Return faults that let the ``late`` nodes join while ``side[0]`` is partitioned from all
-    others. Just before ``query_at``, the whole of ``side`` is cut off instead."""
+    """Return faults that start the ``late`` nodes while the node ``side[0]`` is cut off, so that it
+    does not learn of them. Just before the time ``query_at``, that partition ends, and all of
+    ``side`` is cut off instead."""
     away = side[0]
     cut = query_at - rng.choice((1, 5, 20, 60)) * MS
     faults = [Fault("start", "node", cut - 1400 * MS, node=node) for node in late]

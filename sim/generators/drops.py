@@ -17,14 +17,16 @@ from sim.generators.basic import MS
 from sim.generators.durability import DATABASE
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
-ORDERED: Final = 10 * SECOND
+DROP_AT: Final = 10 * SECOND
+"""The time at which the operator drops the database."""
 ENDS: Final = 60 * SECOND
 
 
 def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/drops/{seed}")
     replicas = rng.choice((3, 3, 3, 5))
-    names = tuple(f"n{i}" for i in range(1, replicas + rng.choice((1, 1, 2))))
+    count = replicas + rng.choice((0, 0, 1))
+    names = tuple(f"n{i}" for i in range(1, count + 1))
     machines = Machines(
         names=names,
         count=len(names),
@@ -33,11 +35,12 @@ def scenario(seed: int) -> Scenario:
         hibernation_timeout=rng.choice((3, 20)) * SECOND,
         stop_timeout=SECOND,
     )
-    faults = [Fault("drop", "database", ORDERED, rng.choice(names), DATABASE)]
-    faults += _without_room(rng, rng.choice(names)) if rng.random() < 0.4 else []
+    faults = [Fault("drop", "database", DROP_AT, rng.choice(names), DATABASE)]
+    if rng.random() < 0.4:
+        faults += _without_room(rng, rng.choice(names))
     faults += [_isolation(rng, names) for _ in range(rng.choice((1, 2, 3)))]
     faults += [
-        evolve(creations.fault(rng, names), at=rng.randrange(ORDERED // MS, ENDS // MS) * MS)
+        evolve(creations.fault(rng, names), at=rng.randrange(DROP_AT // MS, ENDS // MS) * MS)
         for _ in range(rng.choice((0, 0, 3)))
     ]
     writers = [
@@ -55,27 +58,31 @@ def scenario(seed: int) -> Scenario:
 
 
 def _without_room(rng: Random, node: str) -> list[Fault]:
-    """Make rqlited fail on one node for lack of disk space, just before the drop. A full disk is a
-    common reason to drop a database."""
+    """Draw faults that kill one node's rqlited just before the drop, and make its restarts fail for
+    lack of disk space. A full disk is a common reason to drop a database."""
     return [
-        Fault("fail", "start", ORDERED - 3 * SECOND, node, times=3, cause="disk"),
-        Fault("kill", "rqlited", ORDERED - rng.choice((1, 2)) * SECOND, node, DATABASE),
+        Fault("fail", "start", DROP_AT - 3 * SECOND, node, times=3, cause="disk"),
+        Fault("kill", "rqlited", DROP_AT - rng.choice((1, 2)) * SECOND, node, DATABASE),
     ]
 
 
 def _isolation(rng: Random, names: tuple[str, ...]) -> Fault:
-    """Isolate one node, from all peers or from one, around the time the drop is first prepared."""
+    """Draw a fault that pauses one node, or cuts it off from all peers or from one. It begins just
+    before the drop, or when the node first terminates an rqlited."""
     node, other = rng.sample(names, 2)
     # Prefer the first node, because it usually coordinates the drop.
     node = rng.choice((node, names[0]))
-    at = rng.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
+    before_drop = DROP_AT - 100 * MS
+    at_terminate = Moment("Terminate")
+    after_terminate = Moment("Terminate", after=2 * MS)
+    at = rng.choice((before_drop, at_terminate, at_terminate, after_terminate))
     lasts = rng.choice((8, 30, 35, 40)) * SECOND
     verb = rng.choice(("hold", "partition"))
-    way = rng.choice(("both", "both", "out", "in"))
+    direction = rng.choice(("both", "both", "out", "in"))
     kinds = [
         Fault("pause", "node", at, node, lasts=lasts),
-        Fault(verb, way, at, node, lasts=lasts, side=(node,)),
+        Fault(verb, direction, at, node, lasts=lasts, side=(node,)),
     ]
     if node != other:
-        kinds.append(Fault(verb, way, at, node, lasts=lasts, source=other))
+        kinds.append(Fault(verb, direction, at, node, lasts=lasts, source=other))
     return rng.choice(kinds)

@@ -22,23 +22,32 @@ from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffi
 
 DATABASE: Final = "shop/orders"
 FIRST_QUERY: Final = 4 * SECOND
-"""The time at which the first clients come. By then the nodes have found each other."""
+"""The time at which the first queries are sent. By then the nodes have found each other."""
 CREATED: Final = FIRST_QUERY + 2 * SECOND
 ENDS: Final = 22 * SECOND
 NTH: Final = 3
-"""Most moments occur only once in a creation, so no fault waits for more occurrences than this."""
+"""A fault waits for at most this many occurrences of its event. The number is small, because most
+events occur only once in a creation."""
 
 ENDINGS: Final = (("kill", "rqlited"), ("kill", "node"), ("stop", "node"), ("crash", "machine"))
+"""The faults that end an rqlited process, as (verb, target)."""
 AROUND_A_SLEEP: Final = (
-    *("database idle", "sleep committed", "Snapshot", "Snapshotted", "Terminate"),
-    *("ProcessExited", "hibernated", "wakeup request received", "woken"),
+    "database idle",
+    "sleep committed",
+    "Snapshot",
+    "Snapshotted",
+    "Terminate",
+    "ProcessExited",
+    "hibernated",
+    "wakeup request received",
+    "woken",
 )
 
 
 def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/durability/{seed}")
     trouble = rng.choice(
-        (_creation, _creation, _creation, _split_join, _reports, _reports, _failed_statements)
+        (_creation, _creation, _creation, _split_join, _long_reads, _long_reads, _failed_statements)
     )
     return evolve(trouble(rng), seed=seed, lasts=ENDS)
 
@@ -55,12 +64,15 @@ def _machines(rng: Random, count: int, replicas: int) -> Machines:
 
 
 def _clients(rng: Random, nodes: list[str]) -> tuple[Traffic, ...]:
-    """Draw a client for each of these nodes. It queries at the start, and once more later."""
-    return tuple(
-        Traffic(DATABASE, at, node, queries=4, writes=0.7, strong=True)
-        for node in nodes
-        for at in (FIRST_QUERY + rng.choice((0, 0, 1, 40, 700)) * MS, _some_time(rng))
-    )
+    """Draw two rounds of queries for each of these nodes: one at about ``FIRST_QUERY``, and one at
+    a random later time."""
+    clients: list[Traffic] = []
+    for node in nodes:
+        first_at = FIRST_QUERY + rng.choice((0, 0, 1, 40, 700)) * MS
+        later_at = _some_time(rng)
+        clients.append(Traffic(DATABASE, first_at, node, queries=4, writes=0.7, strong=True))
+        clients.append(Traffic(DATABASE, later_at, node, queries=4, writes=0.7, strong=True))
+    return tuple(clients)
 
 
 def _some_time(rng: Random) -> int:
@@ -68,7 +80,9 @@ def _some_time(rng: Random) -> int:
 
 
 def _creation(rng: Random) -> Scenario:
-    machines = _machines(rng, rng.choice((3, 3, 3, 4, 5)), rng.choice((1, 3, 3, 3)))
+    count = rng.choice((3, 3, 3, 4, 5))
+    replicas = rng.choice((1, 3, 3, 3))
+    machines = _machines(rng, count, replicas)
     names = machines.names
     faults = [creations.fault(rng, names, NTH) for _ in range(rng.choice((1, 4, 8)))]
     faults += [creations.lost_message(rng, names, NTH) for _ in range(rng.choice((0, 4, 12)))]
@@ -82,7 +96,8 @@ def _creation(rng: Random) -> Scenario:
 
 
 def _split_join(rng: Random) -> Scenario:
-    machines = evolve(_machines(rng, 5, rng.choice((1, 3))), late=("n4", "n5"))
+    replicas = rng.choice((1, 3))
+    machines = evolve(_machines(rng, 5, replicas), late=("n4", "n5"))
     side = tuple(rng.sample(machines.names[:3], 2))
     other = rng.choice([name for name in machines.names if name not in side])
     faults = creations.joining_apart(rng, machines.late, side, FIRST_QUERY)
@@ -99,10 +114,10 @@ def _writer(rng: Random, machines: Machines, every: int, until: int) -> Traffic:
     return Traffic(DATABASE, FIRST_QUERY, rng.choice(machines.names), until, every, writes=1.0)
 
 
-def _reports(rng: Random) -> Scenario:
+def _long_reads(rng: Random) -> Scenario:
     count = rng.choice((1, 3, 3))
     machines = _machines(rng, count, count)
-    reports = [
+    long_reads = [
         Traffic(
             DATABASE,
             CREATED + rng.randrange(6000) * MS,
@@ -117,7 +132,7 @@ def _reports(rng: Random) -> Scenario:
         machines=machines,
         workload=(
             _writer(rng, machines, rng.choice((40, 500)) * MS, _some_time(rng)),
-            *reports,
+            *long_reads,
             *_clients(rng, [rng.choice(machines.names)]),
         ),
         faults=tuple(_ending(rng, machines) for _ in range(rng.choice((0, 1, 3, 6)))),
@@ -135,9 +150,10 @@ def _ending(rng: Random, machines: Machines) -> Fault:
 
 
 def _failed_statements(rng: Random) -> Scenario:
-    """Draw a scenario in which one member's contents go wrong unnoticed, so that only the
-    comparison before a seal finds it (P38). No process is killed, because clients would read that
-    replica if it led: the model has neither checksums nor the check against the log."""
+    """Draw a scenario in which statements fail on one follower, whose contents then differ until
+    the members compare them before a seal (P38). No process is killed, because that follower could
+    become the leader and serve wrong rows: the model lacks the real gateway's checksums and its
+    check against the log."""
     machines = _machines(rng, 3, 3)
     at = FIRST_QUERY + rng.randrange(3000) * MS
     node = rng.choice(machines.names)

@@ -14,12 +14,16 @@ from attrs import evolve
 from sim.generators import cluster
 from sim.scenario.scenario import NOBODY, Scenario
 
-OTHERS: Final = 1_000_000
+SEED_OFFSET: Final = 1_000_000
 """This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 
 
 def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/healing/{seed}")
-    base = cluster.scenario(seed + OTHERS)
-    last = (NOBODY,) if rng.random() < 0.4 else (rng.choice(base.machines.names),)
-    return evolve(base, title=f"{base.title}; {last[0]} queries at the end", final_clients=last)
+    base = cluster.scenario(seed + SEED_OFFSET)
+    final_clients = (NOBODY,) if rng.random() < 0.4 else (rng.choice(base.machines.names),)
+    return evolve(
+        base,
+        title=f"{base.title}; {final_clients[0]} queries at the end",
+        final_clients=final_clients,
+    )

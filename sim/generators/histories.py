@@ -20,9 +20,20 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 FORMED: Final = 5 * SECOND
 ENDS: Final = 50 * SECOND
 STEPS: Final = (
-    *("Snapshot", "Archive", "Upload", "Uploaded", "Fetch", "Fetched", "BeginGeneration"),
-    *("eviction begun", "fenced", "reconfigured", "Evict"),
+    "Snapshot",
+    "Archive",
+    "Upload",
+    "Uploaded",
+    "Fetch",
+    "Fetched",
+    "BeginGeneration",
+    "eviction begun",
+    "fenced",
+    "reconfigured",
+    "Evict",
 )
+"""The events of archiving, uploading, fetching and evicting at which a fault or a client may
+begin."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -46,10 +57,13 @@ def scenario(seed: int) -> Scenario:
         source = rng.choice(databases)
         node = rng.choice(names)
         age = rng.choice((0, 0, 300, 9000))
-        databases.append(into := f"{DATABASE}{number}")
+        into = f"{DATABASE}{number}"
+        databases.append(into)
         faults.append(Fault("fork", "database", _when(rng), node, source, age * MS, into=into))
-    for make, counts in ((creations.fault, (0, 2, 8)), (creations.lost_message, (0, 6, 20))):
-        faults += [evolve(make(rng, names), at=_when(rng)) for _ in range(rng.choice(counts))]
+    for _ in range(rng.choice((0, 2, 8))):
+        faults.append(evolve(creations.fault(rng, names), at=_when(rng)))
+    for _ in range(rng.choice((0, 6, 20))):
+        faults.append(evolve(creations.lost_message(rng, names), at=_when(rng)))
     faults += [_bucket(rng) for _ in range(rng.choice((0, 1, 4)))]
     if count >= 3 and rng.random() < 0.25:
         faults.append(Fault("wipe", "disk", _when(rng), rng.choice(names)))
@@ -71,7 +85,8 @@ def _time(rng: Random) -> int:
 
 def _when(rng: Random) -> int | Moment:
     step = Moment(rng.choice(STEPS), rng.choice((1, 1, 2, 3)), rng.choice((0, 0, 2, 15, 100)) * MS)
-    return rng.choice((step, step, _time(rng)))
+    fixed_time = _time(rng)
+    return rng.choice((step, step, fixed_time))
 
 
 def _bucket(rng: Random) -> Fault:
@@ -81,8 +96,8 @@ def _bucket(rng: Random) -> Fault:
 
 
 def _client(rng: Random, database: str, names: tuple[str, ...]) -> Traffic:
-    """Draw a client of the source or of a fork. Most clients of a fork come late, because a client
-    that comes before the fork creates an empty database under its name."""
+    """Draw a client of the original database or of one of its forks. A fork's clients tend to begin
+    late, because a query that precedes the fork creates an empty database under the fork's name."""
     at = _when(rng) if database == DATABASE else max(_time(rng), _time(rng))
     if rng.random() < 0.25:
         return Traffic(database, at, rng.choice(names), writes=0.0, cold=True)

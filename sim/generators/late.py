@@ -13,7 +13,7 @@ from protocol import limits
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
 MS: Final = limits.MILLISECOND
-DECISIONS: Final = (
+MOMENTS: Final = (
     "database idle",
     "sleep committed",
     "hibernated",
@@ -21,7 +21,10 @@ DECISIONS: Final = (
     "Snapshot",
     "wakeup request received",
     "Terminate",
-    *("new database serves", "sleep vetoed", "epoch lost", "Start"),
+    "new database serves",
+    "sleep vetoed",
+    "epoch lost",
+    "Start",
 )
 LASTS: Final = 90 * limits.SECOND
 
@@ -42,27 +45,27 @@ def scenario(seed: int) -> Scenario:
             hibernation_timeout=rng.choice((1, 2)) * limits.SECOND,
             stop_timeout=1 * limits.SECOND,
         ),
-        workload=tuple(_sessions(rng, name) for name in rng.sample(names, 2)),
-        faults=tuple(_late(rng, names) for _ in range(16)),
+        workload=tuple(_client(rng, name) for name in rng.sample(names, 2)),
+        faults=tuple(_delay(rng, names) for _ in range(16)),
     )
 
 
-def _sessions(rng: Random, node: str) -> Traffic:
+def _client(rng: Random, node: str) -> Traffic:
     """Draw a client that queries from time to time, so that the database sleeps in between."""
     at = 4 * limits.SECOND + rng.randrange(0, 4000) * MS
     every = rng.choice((5, 9, 14, 20)) * limits.SECOND
     return Traffic("shop/orders", at, node, until=LASTS, every=every, writes=0.5)
 
 
-def _late(rng: Random, names: tuple[str, ...]) -> Fault:
-    """Draw a fault that holds one member's messages, from just when that member makes a decision or
-    runs an effect."""
+def _delay(rng: Random, names: tuple[str, ...]) -> Fault:
+    """Draw a fault that holds back the messages to or from one node for seconds. It begins at one
+    of that node's decisions or effects."""
     node = rng.choice(names)
-    at = Moment(rng.choice(DECISIONS), rng.randrange(1, 12), rng.choice((0, 1, 2, 5, 50)) * MS)
-    way = rng.choice(("out", "out", "in", "both"))
+    at = Moment(rng.choice(MOMENTS), rng.randrange(1, 12), rng.choice((0, 1, 2, 5, 50)) * MS)
+    direction = rng.choice(("out", "out", "in", "both"))
     return Fault(
         "hold",
-        way,
+        direction,
         at,
         node=node,
         side=(node,),

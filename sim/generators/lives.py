@@ -22,10 +22,11 @@ FAULTS: Final = (
     ("stop", "node"),
 )
 TIMES: Final = 24
-"""How often the fault occurs. This exceeds the number of processes that a store remembers
-(``limits.TRAIL``)."""
+"""How often the fault occurs in a scenario. This exceeds the number of earlier node processes that
+a store remembers (``limits.TRAIL``), so that this limit is reached."""
 MAX_WAIT: Final = 4 * SECOND
-"""The longest time that a client may wait. It is enough for a start, an election and a replay."""
+"""The longest time that an answer may take if the fault kills a database's only rqlited. It is
+enough for a start, an election and a replay of the log."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -33,23 +34,23 @@ def scenario(seed: int) -> Scenario:
     count = rng.choice((1, 3, 3))
     names = tuple(f"n{i}" for i in range(1, count + 1))
     verb, target = rng.choice(FAULTS)
-    apart = rng.choice((12, 25, 40)) * SECOND
-    lasts = FORMED + (TIMES + 1) * apart
+    interval = rng.choice((12, 25, 40)) * SECOND
+    lasts = FORMED + (TIMES + 1) * interval
     victim = rng.choice(names)
     client = rng.choice(names)
-    sleeps = rng.choice((0, 0, 2, 5)) * SECOND
+    hibernation_timeout = rng.choice((0, 0, 2, 5)) * SECOND
     replicas = rng.choice((1, count))
     faults = [
         Fault(
             verb,
             target,
-            FORMED + n * apart + rng.randrange(0, 3_000_000),
+            FORMED + n * interval + rng.randrange(0, 3_000_000),
             node=victim,
             back=500 * limits.MILLISECOND,
         )
         for n in range(1, TIMES + 1)
     ]
-    prompt = target == "rqlited" and replicas == 1
+    must_answer_soon = target == "rqlited" and replicas == 1
     return Scenario(
         title=f"generated from seed {seed}: {verb} {target} {TIMES} times",
         seed=seed,
@@ -59,7 +60,7 @@ def scenario(seed: int) -> Scenario:
             count=count,
             replication_factor=replicas,
             health_interval=3 * SECOND,
-            hibernation_timeout=sleeps,
+            hibernation_timeout=hibernation_timeout,
             stop_timeout=SECOND,
         ),
         workload=(
@@ -68,5 +69,5 @@ def scenario(seed: int) -> Scenario:
             ),
         ),
         faults=tuple(faults),
-        expect=(Expect("slowest", within=MAX_WAIT),) if prompt else (),
+        expect=(Expect("slowest", within=MAX_WAIT),) if must_answer_soon else (),
     )

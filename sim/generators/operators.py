@@ -32,18 +32,14 @@ def scenario(seed: int) -> Scenario:
         replace_after=rng.choice((0, 5)) * limits.SECOND,
         maintenance=rng.choice((0, 10)) * limits.SECOND,
     )
-    act = rng.choice((_retirement, _maintenance, _maintenance, _second_process))
-    faults = [*act(rng, names), *_keys(rng, names), *_sizes(seed, names)]
+    draw_operation = rng.choice((_retirement, _maintenance, _maintenance, _second_process))
+    faults = draw_operation(rng, names)
+    faults += _keys(rng, names)
+    faults += _resizes(seed, names)
     faults += drops(f"operators/{seed}", names, DATABASES, (FORMED, 40_000))
-    faults += [
-        Fault(
-            *rng.choice((("kill", "node"), ("kill", "rqlited"), ("hold", "out"))),
-            _when(rng),
-            node=rng.choice(names),
-            lasts=3000 * MS,
-        )
-        for _ in range(rng.choice((0, 0, 2)))
-    ]
+    for _ in range(rng.choice((0, 0, 2))):
+        verb, target = rng.choice((("kill", "node"), ("kill", "rqlited"), ("hold", "out")))
+        faults.append(Fault(verb, target, _when(rng), node=rng.choice(names), lasts=3000 * MS))
     return Scenario(
         title=f"generated from seed {seed}: operators of {count} nodes",
         seed=seed,
@@ -70,37 +66,38 @@ def _when(rng: Random) -> int:
 
 
 def _retirement(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Draw the retirement of a node. Its machine dies for good, or the operator only believes so.
-    The operator retires it through a node that still runs, and perhaps through a second one."""
+    """Draw the retirement of a node, whose machine has usually died for good, but sometimes still
+    runs. An operator sends the command to one or two of the other nodes."""
     dead, *others = rng.sample(names, len(names))
     at = _when(rng)
-    dies = [Fault("crash", "machine", at, node=dead, back=None)] if rng.random() < 0.7 else []
-    orders = [
+    crashes = [Fault("crash", "machine", at, node=dead, back=None)] if rng.random() < 0.7 else []
+    commands = [
         Fault("retire", "node", at + rng.randrange(0, 15_000) * MS, node=node, source=dead)
         for node in others
     ]
-    return dies + orders[: rng.choice((1, 1, 2))]
+    return crashes + commands[: rng.choice((1, 1, 2))]
 
 
 def _maintenance(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Decommission one or two nodes. One may be recommissioned, or stopped before it is empty."""
-    found: list[Fault] = []
+    """Draw the decommission of one or two nodes. Each may later be recommissioned, or stopped,
+    perhaps before its replicas have moved away."""
+    faults: list[Fault] = []
     for leaver in rng.sample(names, rng.choice((1, 1, 2))):
         at = _when(rng)
         later = at + rng.choice((50, 1_500, 12_000)) * MS
-        found.append(Fault("decommission", "node", at, node=rng.choice(names), source=leaver))
+        faults.append(Fault("decommission", "node", at, node=rng.choice(names), source=leaver))
         if rng.random() < 0.3:
-            found.append(
+            faults.append(
                 Fault("recommission", "node", later, node=rng.choice(names), source=leaver)
             )
         elif rng.random() < 0.5:
-            found.append(Fault("stop", "node", later, node=leaver, back=20 * limits.SECOND))
-    return found
+            faults.append(Fault("stop", "node", later, node=leaver, back=20 * limits.SECOND))
+    return faults
 
 
-def _sizes(seed: int, names: tuple[str, ...]) -> list[Fault]:
-    """In every third scenario an operator changes the number of a database's replicas, sometimes
-    again before the first change is over."""
+def _resizes(seed: int, names: tuple[str, ...]) -> list[Fault]:
+    """Draw commands that change a database's number of replicas. A third of the scenarios have one
+    or two, and the second may come before the first change is over."""
     rng = Random(f"torpor/operators/sizes/{seed}")
     return [
         Fault(
@@ -115,39 +112,46 @@ def _sizes(seed: int, names: tuple[str, ...]) -> list[Fault]:
     ]
 
 
-CUTS: Final = (
-    *(("partition", "both"), ("partition", "in"), ("partition", "out"), ("hold", "out")),
-    *(("kill", "node"), ("crash", "machine"), ("pause", "node"), ("pause", "rqlited")),
+DROP_FAULTS: Final = (
+    ("partition", "both"),
+    ("partition", "in"),
+    ("partition", "out"),
+    ("hold", "out"),
+    ("kill", "node"),
+    ("crash", "machine"),
+    ("pause", "node"),
+    ("pause", "rqlited"),
 )
-"""The faults that may hit a node while a database is being dropped."""
+"""The faults that may hit a node while a database is being dropped, as (verb, target)."""
 
 
 def drops(
     seed: str, names: tuple[str, ...], databases: tuple[str, ...], within: tuple[int, int]
 ) -> list[Fault]:
-    """In half of the scenarios, drop databases, sometimes on two nodes at once or during a fault.
-    ``within`` is the window for the drops: its start in µs, and its length in ms."""
+    """Draw commands that drop databases, sometimes on two nodes at once or together with a fault.
+    Half of the seeds get none. ``within`` is the period for the drops: its start in µs, and its
+    length in ms."""
     rng = Random(f"torpor/drops/{seed}")
-    found: list[Fault] = []
+    faults: list[Fault] = []
     for _ in range(rng.choice((0, 0, 0, 1, 2, 3))):
         at = within[0] + rng.randrange(0, within[1]) * MS
         database = rng.choice(databases)
-        found += [
-            Fault("drop", "database", at + later * MS, node=node, database=database)
-            for node, later in zip(rng.sample(names, rng.choice((1, 1, 2))), (0, 300), strict=False)
-        ]
+        node_count = rng.choice((1, 1, 2))
+        for number, node in enumerate(rng.sample(names, node_count)):
+            delay = number * 300 * MS
+            faults.append(Fault("drop", "database", at + delay, node=node, database=database))
         if rng.random() < 0.5:
-            verb, target = rng.choice(CUTS)
+            verb, target = rng.choice(DROP_FAULTS)
             victim = rng.choice(names)
             after = rng.choice((0, 1, 2, 5, 30, 600, 2500))
             lasts = rng.choice((300, 2000, 8000, 20_000)) * MS
             side = (victim,) if verb in ("partition", "hold") else ()
-            found.append(
+            faults.append(
                 Fault(
                     verb, target, at + after * MS, node=victim, lasts=lasts, back=lasts, side=side
                 )
             )
-    return found
+    return faults
 
 
 def _second_process(rng: Random, names: tuple[str, ...]) -> list[Fault]:
@@ -155,13 +159,13 @@ def _second_process(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _keys(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Create API keys on one node and revoke them on another, sometimes before the second node has
-    learned of them."""
-    found: list[Fault] = []
+    """Draw commands that create API keys and revoke them, each on a random node. A revocation may
+    reach its node before that node has learned of the key."""
+    faults: list[Fault] = []
     for number in range(rng.choice((0, 1, 3))):
         at = _when(rng)
-        found.append(Fault("create", "key", at, node=rng.choice(names), key=f"k{number}"))
-        found.append(
+        faults.append(Fault("create", "key", at, node=rng.choice(names), key=f"k{number}"))
+        faults.append(
             Fault(
                 "revoke",
                 "key",
@@ -170,4 +174,4 @@ def _keys(rng: Random, names: tuple[str, ...]) -> list[Fault]:
                 key=f"k{number}",
             )
         )
-    return found
+    return faults

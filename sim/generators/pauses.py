@@ -16,23 +16,52 @@ DATABASE: Final = "shop/orders"
 BEGINS: Final = 2 * SECOND
 LASTS: Final = 22 * SECOND
 MOMENTS: Final = (
-    *("Pause", "Pause", "UsageChanged", "UsageChanged", "CheckFollowers", "FollowersChecked"),
-    *("LeaseWanted", "LeaseGranted", "LeaseGranted", "CheckLeader", "Campaign", "LeaderChanged"),
+    "Pause",
+    "Pause",
+    "UsageChanged",
+    "UsageChanged",
+    "CheckFollowers",
+    "FollowersChecked",
+    "LeaseWanted",
+    "LeaseGranted",
+    "LeaseGranted",
+    "CheckLeader",
+    "Campaign",
+    "LeaderChanged",
 )
 FAULTS: Final = (
-    *(("kill", "rqlited"), ("kill", "rqlited"), ("kill", "node"), ("kill", "worker")),
-    *(("crash", "machine"), ("stop", "node"), ("slow", "disk")),
-    *(("pause", "rqlited"), ("pause", "node"), ("pause", "worker")),
-    *(("partition", "both"), ("partition", "both"), ("partition", "in"), ("partition", "out")),
-    *(("hold", "both"), ("hold", "in"), ("hold", "out"), ("hold", "out")),
-    *(("firewall", "both"), ("firewall", "both")),
-    *(("disturb", "network"), ("disturb", "network")),
+    ("kill", "rqlited"),
+    ("kill", "rqlited"),
+    ("kill", "node"),
+    ("kill", "worker"),
+    ("crash", "machine"),
+    ("stop", "node"),
+    ("slow", "disk"),
+    ("pause", "rqlited"),
+    ("pause", "node"),
+    ("pause", "worker"),
+    ("partition", "both"),
+    ("partition", "both"),
+    ("partition", "in"),
+    ("partition", "out"),
+    ("hold", "both"),
+    ("hold", "in"),
+    ("hold", "out"),
+    ("hold", "out"),
+    ("firewall", "both"),
+    ("firewall", "both"),
+    ("disturb", "network"),
+    ("disturb", "network"),
 )
 COMMANDS: Final = (
-    *(("resize", "database"), ("decommission", "node"), ("wipe", "databases")),
-    *(("restore", "earlier"), ("drop", "database")),
+    ("resize", "database"),
+    ("decommission", "node"),
+    ("wipe", "databases"),
+    ("restore", "earlier"),
+    ("drop", "database"),
 )
-"""These change the members or end the Raft group. A scenario has at most one of them."""
+"""The commands and faults that change the members or end the Raft group, as (verb, target). A
+scenario has at most one of them."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -55,7 +84,8 @@ def scenario(seed: int) -> Scenario:
         faults.append(_fault(rng, machines, COMMANDS))
     workload = [Traffic(DATABASE, BEGINS, "n1", writes=1.0), _writer(rng, machines)]
     workload += [_reader(rng, machines) for _ in range(rng.randrange(1, 4))]
-    workload += [client for fault in faults for client in _after(rng, machines, fault)]
+    for fault in faults:
+        workload += _clients_around(rng, machines, fault)
     return Scenario(
         title=f"generated from seed {seed}: pauses among {count} nodes",
         seed=seed,
@@ -92,7 +122,7 @@ def _fault(rng: Random, machines: Machines, kinds: tuple[tuple[str, str], ...]) 
         after = rng.choice((0, 0, 0, 1, 4, 30, 250)) * MILLISECOND
         at = Moment(rng.choice(MOMENTS), rng.randrange(1, 4), after)
     node, other = rng.sample(machines.names, 2)
-    links = verb in ("partition", "hold")
+    affects_links = verb in ("partition", "hold")
     disturbs = verb == "disturb"
     return Fault(
         verb,
@@ -102,7 +132,7 @@ def _fault(rng: Random, machines: Machines, kinds: tuple[tuple[str, str], ...]) 
         database=DATABASE,
         lasts=rng.choice((100, 450, 1500, 4000, 8000)) * MILLISECOND,
         back=rng.choice((0, 0, 500, 5000)) * MILLISECOND,
-        source=other if links and rng.random() < 0.3 else "",
+        source=other if affects_links and rng.random() < 0.3 else "",
         replicas=rng.choice((1, 3, machines.count)) if verb == "resize" else 0,
         loss=rng.choice((0.0, 0.1, 0.3)) if disturbs else 0.0,
         twice=rng.choice((0.0, 0.3)) if disturbs else 0.0,
@@ -110,16 +140,22 @@ def _fault(rng: Random, machines: Machines, kinds: tuple[tuple[str, str], ...]) 
     )
 
 
-def _after(rng: Random, machines: Machines, fault: Fault) -> list[Traffic]:
-    """Draw clients for the moments after a fault: a writer on another node, and a reader on the
-    node of the fault. Only a fault with a fixed time has them, since a client's moments are those
-    of its own node."""
+def _clients_around(rng: Random, machines: Machines, fault: Fault) -> list[Traffic]:
+    """Draw clients that would notice a stale read around a fault: a write on another node, and
+    reads on the fault's node. A fault at a :class:`Moment` gets none, because a client cannot wait
+    for another node's events."""
     if isinstance(fault.at, Moment):
         return []
     elsewhere = rng.choice([name for name in machines.names if name != fault.node])
     written_at = fault.at + rng.choice((0, 20, 300)) * MILLISECOND
-    reads = fault.at - 100 * MILLISECOND, fault.node, fault.at + 1500 * MILLISECOND
-    return [
-        Traffic(DATABASE, written_at, elsewhere, writes=1.0),
-        Traffic(DATABASE, *reads, 90 * MILLISECOND, writes=0.0, strong=rng.random() < 0.3),
-    ]
+    writer = Traffic(DATABASE, written_at, elsewhere, writes=1.0)
+    reader = Traffic(
+        DATABASE,
+        at=fault.at - 100 * MILLISECOND,
+        node=fault.node,
+        until=fault.at + 1500 * MILLISECOND,
+        every=90 * MILLISECOND,
+        writes=0.0,
+        strong=rng.random() < 0.3,
+    )
+    return [writer, reader]

@@ -15,28 +15,26 @@ from protocol import limits
 from sim.generators import cluster
 from sim.scenario.scenario import Fault, Scenario
 
-OTHERS: Final = 2_000_000
+SEED_OFFSET: Final = 2_000_000
 """This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 REPLICAS: Final = 3
 
 
 def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/replacements/{seed}")
-    base = cluster.scenario(seed + OTHERS, rng.choice((4, 5, 5, 7)))
+    base = cluster.scenario(seed + SEED_OFFSET, rng.choice((4, 5, 5, 7)))
     machines = evolve(
         base.machines,
         replication_factor=REPLICAS,
         health_interval=rng.choice((500, 1000, 3000)) * limits.MILLISECOND,
         replace_after=rng.choice((2, 5, 12)) * limits.SECOND,
     )
+    faults = cluster.spare_a_majority(list(base.faults), REPLICAS)
     return evolve(
         base,
         title=f"{base.title}; dead machines are replaced",
         machines=machines,
-        faults=tuple(
-            _long_outage(rng, fault)
-            for fault in cluster.spare_a_majority(list(base.faults), REPLICAS)
-        ),
+        faults=tuple(_long_outage(rng, fault) for fault in faults),
     )
 
 

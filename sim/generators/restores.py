@@ -19,14 +19,32 @@ from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Tra
 
 ENDS: Final = 70 * SECOND
 MOMENTS: Final = (
-    *("fenced", "fenced", "ReadLogEnd", "LogEndRead", "Fetch", "Fetched", "Fetched"),
-    *("reconfigured", "generation begun", "reconfiguration resumed", "Start", "Terminate"),
+    "fenced",
+    "fenced",
+    "ReadLogEnd",
+    "LogEndRead",
+    "Fetch",
+    "Fetched",
+    "Fetched",
+    "reconfigured",
+    "generation begun",
+    "reconfiguration resumed",
+    "Start",
+    "Terminate",
 )
+"""The events of a restore at which a fault may be injected."""
 RACES: Final = ("Start", "woken", "sleep committed", "fenced", "generation begun", "Snapshot")
+"""The events of other operations at which a restore may begin, so that it races with them."""
 CHANGES: Final = (
-    *("candidate nominated", "RemoveVoters", "VotersRemoved", "VotersRemoved"),
-    *("member replaced", "member readmitted", "member left"),
+    "candidate nominated",
+    "RemoveVoters",
+    "VotersRemoved",
+    "VotersRemoved",
+    "member replaced",
+    "member readmitted",
+    "member left",
 )
+"""The events of a change of members at which a restore may begin."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -49,26 +67,37 @@ def scenario(seed: int) -> Scenario:
     if recovers:
         faults += _recovery(rng, names, replicas)
     elif replicas > 1:
-        faults += rng.choice((_loss, _loss, _nothing))(rng, names)
-        faults += rng.choice((_operation, _operation, _change, _change, _nothing))(rng, names)
-    every = rng.choice(((50, 300), (300, 1500), (4000, 7000), (9000, 13_000)))
-    clients = [
-        Traffic(DATABASE, rng.randrange(4000, 5000) * MS, node, ENDS, pause * MS, writes=0.7)
-        for node, pause in zip((names[0], rng.choice(names)), every, strict=True)
-    ]
-    kind = rng.choice(({"strong": True}, {"cold": True}))
-    clients.append(
-        evolve(Traffic(DATABASE, 6 * SECOND, rng.choice(names), ENDS, every[1] * MS, 1, 0), **kind)
-    )
-    forgets = any(fault.verb in ("wipe", "rollback") for fault in faults)
+        draw_loss = rng.choice((_loss, _loss, _nothing))
+        faults += draw_loss(rng, names)
+        draw_race = rng.choice((_operation, _operation, _change, _change, _nothing))
+        faults += draw_race(rng, names)
+    clients = _clients(rng, names)
+    loses_data = any(fault.verb in ("wipe", "rollback") for fault in faults)
     return Scenario(
         "restores are interrupted",
         seed=seed,
         lasts=ENDS,
         machines=machines,
-        workload=tuple(clients),
+        workload=clients,
         faults=tuple(faults),
-        expect=() if forgets else (Expect("never", text="store lost"),),
+        expect=() if loses_data else (Expect("never", text="store lost"),),
+    )
+
+
+def _clients(rng: Random, names: tuple[str, ...]) -> tuple[Traffic, ...]:
+    """Draw two clients that mostly write, and one whose reads are either all strong, or may all be
+    answered by a sealed copy."""
+    fast_ms, slow_ms = rng.choice(((50, 300), (300, 1500), (4000, 7000), (9000, 13_000)))
+    slow_node = rng.choice(names)
+    fast_at = rng.randrange(4000, 5000) * MS
+    slow_at = rng.randrange(4000, 5000) * MS
+    strong = rng.choice((True, False))
+    reader_node = rng.choice(names)
+    reader = Traffic(DATABASE, 6 * SECOND, reader_node, ENDS, slow_ms * MS, writes=0)
+    return (
+        Traffic(DATABASE, fast_at, names[0], ENDS, fast_ms * MS, writes=0.7),
+        Traffic(DATABASE, slow_at, slow_node, ENDS, slow_ms * MS, writes=0.7),
+        evolve(reader, strong=strong, cold=not strong),
     )
 
 
@@ -77,7 +106,9 @@ def _moment(rng: Random, events: tuple[str, ...], most: int = 4) -> Moment:
 
 
 def _restore(rng: Random, names: tuple[str, ...]) -> Fault:
-    at = rng.choice((10 * SECOND, rng.randrange(8000, 55_000) * MS, _moment(rng, RACES)))
+    random_time = rng.randrange(8000, 55_000) * MS
+    during_operation = _moment(rng, RACES)
+    at = rng.choice((10 * SECOND, random_time, during_operation))
     target = rng.choice(("earlier", "earlier", "earlier", "undo"))
     key = rng.choice(("", "", "again"))
     writes = rng.choice((1, 2, 5, 40))
@@ -89,15 +120,18 @@ def _interruption(rng: Random, names: tuple[str, ...]) -> Fault:
     at = _moment(rng, MOMENTS)
     lasts = rng.choice((200, 1500, 4000, 9000, 25_000)) * MS
     verb = rng.choice(("hold", "partition"))
-    way = rng.choice(("both", "both", "out", "in"))
+    direction = rng.choice(("both", "both", "out", "in"))
+    paused_process = rng.choice(("node", "rqlited"))
+    before_restore = rng.choice((9800, 9995)) * MS
+    disk_verb = rng.choice(("slow", "fill"))
     return rng.choice(
         (
             Fault("kill", "node", at, node, back=lasts),
             Fault("crash", "machine", at, node, back=lasts),
-            Fault("pause", rng.choice(("node", "rqlited")), at, node, lasts=lasts),
-            Fault(verb, way, at, node, lasts=lasts, side=(node,)),
-            Fault(verb, way, rng.choice((9800, 9995)) * MS, node, lasts=lasts, side=(node,)),
-            Fault(rng.choice(("slow", "fill")), "disk", at, node, lasts=lasts),
+            Fault("pause", paused_process, at, node, lasts=lasts),
+            Fault(verb, direction, at, node, lasts=lasts, side=(node,)),
+            Fault(verb, direction, before_restore, node, lasts=lasts, side=(node,)),
+            Fault(disk_verb, "disk", at, node, lasts=lasts),
             Fault(
                 "disturb", "network", at, node, lasts=lasts, loss=0.2, twice=0.2, slowest=80 * MS
             ),
@@ -110,22 +144,29 @@ def _nothing(_rng: Random, _names: tuple[str, ...]) -> list[Fault]:
 
 
 def _loss(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Draw a wipe or a rollback, through which one node forgets its fence, its acceptance, or its
-    log."""
+    """Draw a wipe or a rollback of one node's data. The node may so forget that it has fenced a
+    generation, that it has accepted a successor, or its Raft log."""
     node = rng.choice(names)
     back = rng.choice((100, 500, 5000)) * MS
-    at = rng.choice((_moment(rng, MOMENTS), _moment(rng, MOMENTS), 9500 * MS))
+    first_step = _moment(rng, MOMENTS)
+    second_step = _moment(rng, MOMENTS)
+    at = rng.choice((first_step, second_step, 9500 * MS))
     if rng.random() < 0.5:
         return [Fault("wipe", rng.choice(("disk", "databases")), at, node, back=back)]
+    backup_step = _moment(rng, MOMENTS, 1)
+    backup_at = rng.choice((6 * SECOND, backup_step))
     return [
-        Fault("backup", "disk", rng.choice((6 * SECOND, _moment(rng, MOMENTS, 1))), node),
+        Fault("backup", "disk", backup_at, node),
         Fault("rollback", rng.choice(("store", "disk")), at, node, back=back),
     ]
 
 
 def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    """Draw a drop, a decommission or a resize that races with a restore."""
     node = rng.choice(names)
-    at = rng.choice((rng.randrange(9900, 10_010) * MS, _moment(rng, MOMENTS, 2)))
+    around_restore = rng.randrange(9900, 10_010) * MS
+    during_restore = _moment(rng, MOMENTS, 2)
+    at = rng.choice((around_restore, during_restore))
     kinds = [
         Fault("drop", "database", at, node, DATABASE),
         Fault("decommission", "node", at, node, source=rng.choice(names)),
@@ -135,19 +176,14 @@ def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Draw a change of members, with a restore that begins at one of its steps. Meanwhile the
-    leader may be cut off from members that know only the former list of members (P66)."""
+    """Draw a change of the database's members, and restores that begin at its steps. At the same
+    step, the node may be cut off from members that know only the former list of members (P66)."""
     node = rng.choice(names)
     at = rng.choice((6, 12)) * SECOND
-    faults = [
-        rng.choice(
-            (
-                Fault("crash", "machine", at, node, back=rng.choice((8, 25)) * SECOND),
-                Fault("decommission", "node", at, node, source=node),
-                Fault("resize", "database", at, node, DATABASE, replicas=rng.randint(1, 5)),
-            )
-        )
-    ]
+    crash = Fault("crash", "machine", at, node, back=rng.choice((8, 25)) * SECOND)
+    decommission = Fault("decommission", "node", at, node, source=node)
+    resize = Fault("resize", "database", at, node, DATABASE, replicas=rng.randint(1, 5))
+    faults = [rng.choice((crash, decommission, resize))]
     for leader in names:
         step = _moment(rng, CHANGES, 1)
         verb = rng.choice(("hold", "partition"))
@@ -164,17 +200,19 @@ def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 def _recovery(rng: Random, names: tuple[str, ...], replicas: int) -> list[Fault]:
     """Crash a minority of the nodes for good, which is often a majority of the database's members.
     Operators then try twice to retire those nodes and to recover the database."""
-    dead = rng.sample(rng.choice((names, names[:replicas], names[:replicas])), replicas // 2 + 1)
-    left = [name for name in names if name not in dead]
+    first_nodes = names[:replicas]
+    candidates = rng.choice((names, first_nodes, first_nodes))
+    dead = rng.sample(candidates, replicas // 2 + 1)
+    survivors = [name for name in names if name not in dead]
     at = rng.choice((9000, 10_003, 10_010, 10_030, 14_000)) * MS
     faults = [Fault("crash", "machine", at, node, back=None) for node in dead]
     for attempt in (25, 40):
         faults += [
-            Fault("retire", "node", attempt * SECOND, rng.choice(left), source=node)
+            Fault("retire", "node", attempt * SECOND, rng.choice(survivors), source=node)
             for node in dead
         ]
         faults += [
             Fault("recover", "database", (attempt + 3) * SECOND, node, DATABASE)
-            for node in rng.sample(left, rng.choice((1, 2)))
+            for node in rng.sample(survivors, rng.choice((1, 2)))
         ]
     return faults

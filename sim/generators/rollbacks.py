@@ -16,9 +16,11 @@ from sim.scenario.scenario import Expect, Fault, Machines, Scenario, Traffic
 
 DATABASES: Final = ("shop/orders", "shop/users")
 NAMES: Final = ("n1", "n2", "n3")
-ROLLBACK: Final = 30 * SECOND
-IN_TIME: Final = 6 * SECOND
-"""A witness that is away for no longer is back while the restored node still waits for it."""
+ROLLBACK_AT: Final = 30 * SECOND
+"""The time at which the node's disk is rolled back."""
+SHORT_ABSENCE: Final = 6 * SECOND
+"""If the third member is away for at most this long, it returns while the rolled-back node is still
+waiting for it, so no write may be lost."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -26,6 +28,7 @@ def scenario(seed: int) -> Scenario:
     restored, away, third = rng.sample(NAMES, 3)
 
     def between(first: int, last: int) -> int:
+        """Draw a time from ``first`` up to ``last`` seconds, and return it in µs."""
         return rng.randrange(first * 1000, last * 1000) * MS
 
     leaves = between(6, 16)
@@ -33,14 +36,15 @@ def scenario(seed: int) -> Scenario:
     faults = [
         Fault("backup", "disk", between(6, 18), restored),
         Fault("crash", "machine", leaves, away, back=between(28, 38) - leaves),
-        Fault("rollback", "disk", ROLLBACK, restored, back=between(3, 6)),
+        Fault("rollback", "disk", ROLLBACK_AT, restored, back=between(3, 6)),
     ]
-    if (fate := rng.choice(("stays", "down", "cut off"))) == "down":
+    fate = rng.choice(("stays", "down", "cut off"))
+    if fate == "down":
         faults.append(Fault("crash", "machine", between(27, 30), third, back=lasts))
     elif fate == "cut off":
         faults.append(Fault("partition", "both", between(27, 30), third, lasts=lasts))
     expect = [Expect("seen", "store rolled back", node=restored)]
-    if fate == "stays" or lasts <= IN_TIME:
+    if fate == "stays" or lasts <= SHORT_ABSENCE:
         expect.append(Expect("never", FORKED))
     visits = [(4 * SECOND, third), (between(19, 22), third), (between(19, 22), restored)]
     visits += [(between(31, 55), rng.choice(NAMES)) for _ in range(4)]

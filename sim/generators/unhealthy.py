@@ -12,33 +12,41 @@ from attrs import evolve
 
 from protocol.limits import MILLISECOND, SECOND
 from sim.generators import cluster
-from sim.scenario.scenario import ALL, DIRECTIONS, Fault, Scenario
+from sim.scenario.scenario import ALL, Fault, Scenario
 
-OTHERS: Final = 7_000_000
+SEED_OFFSET: Final = 7_000_000
 """This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 CONDITIONS: Final = (
-    *(("remove", "binary"), ("fill", "reserve")) * 2,
-    *(("hang", "disk"), ("slow", "disk")),
-    *(("readdress", target) for target in ("machine", "port")),
-    *(("firewall", direction) for direction in DIRECTIONS),
+    ("remove", "binary"),
+    ("fill", "reserve"),
+    ("remove", "binary"),
+    ("fill", "reserve"),
+    ("hang", "disk"),
+    ("slow", "disk"),
+    ("readdress", "machine"),
+    ("readdress", "port"),
+    ("firewall", "both"),
+    ("firewall", "in"),
+    ("firewall", "out"),
 )
 
 
 def scenario(seed: int) -> Scenario:
     rng = Random(f"torpor/unhealthy/{seed}")
-    base = cluster.scenario(seed + OTHERS, rng.choice((3, 4, 5, 5, 7)))
+    base = cluster.scenario(seed + SEED_OFFSET, rng.choice((3, 4, 5, 5, 7)))
     machines = evolve(
         base.machines,
         health_interval=rng.choice((500, 1000, 3000)) * MILLISECOND,
         replace_after=rng.choice((0, 2, 5, 12)) * SECOND,
     )
-    faults = [
-        fault for _ in range(rng.choice((1, 2, 4))) for fault in _episode(rng, machines.names)
-    ]
-    # The end of a scenario heals all other faults, but cannot shorten a flush that has begun.
+    faults: list[Fault] = []
+    for _ in range(rng.choice((1, 2, 4))):
+        faults += _episode(rng, machines.names)
+    # Leave out disk hangs that would last beyond the scenario's end. All other faults are healed
+    # then, but a flush that has begun cannot be shortened.
     faults = [fault for fault in faults if not _hangs_beyond(fault, base.lasts)]
-    kept = rng.choice((0.0, 0.3, 1.0))
-    faults += [fault for fault in base.faults if fault.verb == "start" or rng.random() < kept]
+    kept_share = rng.choice((0.0, 0.3, 1.0))
+    faults += [fault for fault in base.faults if fault.verb == "start" or rng.random() < kept_share]
     return evolve(base, title=f"{base.title}; unhealthy", machines=machines, faults=tuple(faults))
 
 
@@ -47,8 +55,12 @@ def _hangs_beyond(fault: Fault, end: int) -> bool:
 
 
 def _episode(rng: Random, names: tuple[str, ...]) -> list[Fault]:
+    """Draw one of the ``CONDITIONS``, and return the faults that cause it once or repeatedly on one
+    node, two nodes or all."""
     verb, target = rng.choice(CONDITIONS)
-    nodes = rng.choice(([ALL], rng.sample(names, 2), *[[rng.choice(names)]] * 3))
+    two_nodes = rng.sample(names, 2)
+    one_node = [rng.choice(names)]
+    nodes = rng.choice(([ALL], two_nodes, one_node, one_node, one_node))
     at = cluster.FORMED + rng.randrange(-5_000, 35_000) * MILLISECOND
     lasts, times = rng.choice(((1, 5), (3, 3), (10, 1), (25, 1), (60, 1)))
     back = rng.choice((0, 500, 5000)) * MILLISECOND

@@ -26,27 +26,36 @@ MEASURED: Final = (
     "and long distances cost more, and Raft's log adds the last 10,000 writes to each replica. "
     "`python -m tests.bench lifecycle --rf 3` measures your own machine."
 )
+"""The note below every plan, which says under which conditions the simulator's costs were
+measured."""
 MAX_AWAKE: Final = 2_000
+"""The largest number of awake databases that is accepted. More would take too long to simulate."""
 MAX_WAKES: Final = 50
-"""The limits on awake databases and on wakes per second. A larger load would take too long to
-simulate."""
+"""The largest number of wakes per second that is accepted. More would take too long to simulate."""
 
 Units = dict[str, float]
+"""The suffixes that an option's value may have → the factor by which each multiplies the number."""
 COUNT: Final[Units] = {"": 1}
 TIME: Final[Units] = {"s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
 SHARE: Final[Units] = {"%": 0.01}
 SIZE: Final[Units] = {"KiB": 2**10, "MiB": 2**20, "GiB": 2**30, "KB": 1e3, "MB": 1e6, "GB": 1e9}
 OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
-    "databases": ("100", "1", "20000", COUNT, "how many there are"),
-    "awake": ("10%", "0.01%", "100%", SHARE, "how many of them are awake in the busiest hour"),
-    "queries": ("100/s", "0/s", "20000/s", {"/s": 1, "": 1}, "to all databases together"),
-    "writes": ("10%", "0%", "100%", SHARE, "how many of the queries write"),
+    "databases": ("100", "1", "20000", COUNT, "the number of databases"),
+    "awake": ("10%", "0.01%", "100%", SHARE, "the share of databases awake in the busiest hour"),
+    "queries": ("100/s", "0/s", "20000/s", {"/s": 1, "": 1}, "the query rate of all databases"),
+    "writes": ("10%", "0%", "100%", SHARE, "the share of queries that write"),
     "size": ("10MiB", "0KiB", "1024GiB", SIZE, "the mean size of a database"),
-    "visit": ("1m", "1s", "1h", TIME, "how long a database is used once it was woken"),
+    "visit": ("1m", "1s", "1h", TIME, "how long clients use a database after waking it"),
     "sleep-after": ("1m", "1s", "1h", TIME, "the setting database.hibernation_timeout"),
-    "nodes": ("3", "1", str(MAX_NODES), COUNT, "how many machines there are"),
-    "replicas": ("", "1", str(MAX_NODES), COUNT, "1, 3 or 5 (3, or 1 on fewer nodes)"),
-    "cores": ("2", "1", "256", COUNT, "of each machine"),
+    "nodes": ("3", "1", str(MAX_NODES), COUNT, "the number of machines"),
+    "replicas": (
+        "",
+        "1",
+        str(MAX_NODES),
+        COUNT,
+        "the replicas of each database: 1, 3 or 5 (3, or 1 on fewer than three nodes)",
+    ),
+    "cores": ("2", "1", "256", COUNT, "the number of CPU cores of each machine"),
     "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
 }
 """Maps the name of each option to its default, minimum, maximum, units and help text."""
@@ -61,27 +70,28 @@ def arguments(parser: argparse.ArgumentParser) -> None:
     for name, (default, *_, text) in OPTIONS.items():
         explained = f"{text} ({default})".replace("%", "%%") if default else text
         parser.add_argument(f"--{name}", dest=name, default=default, metavar="X", help=explained)
-    parser.add_argument("--json", action="store_true", help="one JSON object instead of the table")
+    parser.add_argument("--json", action="store_true", help="print JSON instead of the table")
 
 
 def _number(text: str, units: Units) -> float:
-    """Return the value of ``text`` in base units, or -1 if the text is invalid."""
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(.*)", text)
-    if found is None or found[2] not in units or (units is COUNT and "." in text):
+    """Parse a number with one of the suffixes in ``units``, such as ``10MiB``, and return it
+    multiplied by that suffix's factor. Returns -1 if the text is invalid."""
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(.*)", text)
+    if match is None or match[2] not in units or (units is COUNT and "." in text):
         return -1
-    return float(found[1]) * units[found[2]]
+    return float(match[1]) * units[match[2]]
 
 
-def _load(given: dict[str, str]) -> Load:
+def _load(options: dict[str, str]) -> Load:
     def value(name: str) -> float:
         _, least, most, units, _ = OPTIONS[name]
-        number = _number(given[name], units)
+        number = _number(options[name], units)
         if not _number(least, units) <= number <= _number(most, units):
-            raise PlanError(f"--{name}: expected {least} to {most}, got {given[name]!r}")
+            raise PlanError(f"--{name}: expected {least} to {most}, got {options[name]!r}")
         return number
 
-    given = given | {"replicas": given["replicas"] or ("3" if value("nodes") >= 3 else "1")}
-    if _number(given["replicas"], COUNT) not in REPLICA_COUNTS:
+    options = options | {"replicas": options["replicas"] or ("3" if value("nodes") >= 3 else "1")}
+    if _number(options["replicas"], COUNT) not in REPLICA_COUNTS:
         raise PlanError(f"--replicas: {WHY_REPLICA_COUNTS}")
     load = Load(
         awake=max(1, round(value("databases") * value("awake"))),
@@ -93,36 +103,39 @@ def _load(given: dict[str, str]) -> Load:
         },
     )
     if load.replicas > load.nodes:
-        raise PlanError(f"--replicas {load.replicas} needs as many --nodes")
+        raise PlanError(f"--replicas {load.replicas} needs at least {load.replicas} --nodes")
     if load.awake > MAX_AWAKE:
         raise PlanError(
             f"--awake: at most {MAX_AWAKE} databases can be simulated, not {load.awake}"
         )
     if load.between_visits < SECOND // MAX_WAKES:
         raise PlanError(
-            f"these are more than {MAX_WAKES} wakes a second: try a longer --sleep-after"
+            f"this load has more than {MAX_WAKES} wakes a second, which are too many to simulate; "
+            "try a longer --sleep-after"
         )
     return load
 
 
-def run(given: argparse.Namespace, echo: Callable[[str], None]) -> int:
+def run(options: argparse.Namespace, echo: Callable[[str], None]) -> int:
     """Simulate the load and print the plan. Return the exit code, which is 0 even if the load does
     not fit. Raises :class:`PlanError` if the options are invalid or the load cannot be
     simulated."""
-    load = _load(vars(given))
+    load = _load(vars(options))
     if sys.stderr.isatty():
         sys.stderr.write("Simulating. A large load takes some minutes.\n")
-    found = needs.of(load)
-    advice = list(needs.advice(load, found))
-    if given.json:
-        cases = {name: asdict(needs) for name, needs in found.items()}
+    needs_by_case = needs.of(load)
+    advice = list(needs.advice(load, needs_by_case))
+    if options.json:
+        cases = {name: asdict(needs) for name, needs in needs_by_case.items()}
         echo(json.dumps({"needs": cases, "advice": advice, "measured": MEASURED}, indent=2))
     else:
-        echo("\n".join([*_table(load, found), "", *advice, "", textwrap.fill(MEASURED, 88)]))
+        echo(
+            "\n".join([*_table(load, needs_by_case), "", *advice, "", textwrap.fill(MEASURED, 88)])
+        )
     return 0
 
 
-def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
+def _table(load: Load, needs_by_case: dict[str, Needs]) -> Iterator[str]:
     wakes = 60 * SECOND / load.between_visits
     yield f"Databases: {load.databases:,} with {_bytes(load.size)} each, {load.awake:,} awake."
     yield f"Queries: {load.queries:,} a second. Wakes: {wakes:,.1f} a minute."
@@ -146,7 +159,7 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
             "  other queries, p99": _time(needs.query_p99_ms),
             "  failed": f"{needs.failed:,} of {needs.queries:,}",
         }
-        for name, needs in found.items()
+        for name, needs in needs_by_case.items()
     ]
     for heading in columns[0]:
         yield (f"{heading:26}" + "".join(f"{column[heading]:>20}" for column in columns)).rstrip()

@@ -25,7 +25,8 @@ from sim.world.query import Query, QueryClient
 from sim.world.world import World
 
 FORMING: Final = 25 * SECOND
-"""The time by which the nodes have exchanged two heartbeats."""
+"""The time at which the load begins, in µs. By then the nodes have exchanged two heartbeats, and
+formed the cluster."""
 WAKES: Final = 100
 QUERIES: Final = 40_000
 MEASURED_FOR: Final = (10 * SECOND, 600 * SECOND)
@@ -35,7 +36,8 @@ as long as ``WAKES`` wakes or ``QUERIES`` queries take, whichever is shorter."""
 
 @frozen
 class Load:
-    """The load on the whole cluster, and its machines. Times are in µs."""
+    """The load to simulate on the whole cluster, and the machines that serve it. Times are in
+    µs."""
 
     databases: int
     awake: int
@@ -44,7 +46,9 @@ class Load:
     writes: float
     """The share of the queries that write."""
     visit: int
+    """How long clients keep using a database after they have woken it."""
     sleep_after: int
+    """The hibernation timeout."""
     size: int
     """The size of each database, in bytes."""
     nodes: int
@@ -54,28 +58,34 @@ class Load:
 
     @property
     def between_visits(self) -> int:
+        """The time between the beginnings of two visits, in µs, that keeps ``awake`` databases
+        awake."""
         return (self.visit + self.sleep_after) // self.awake
 
 
 @define
-class Seen:
-    """The measurements of one period. A query counts in the period in which it ends. Latencies are
-    in µs."""
+class Measurement:
+    """The results of one period of measurement. A query counts in the period in which it ends.
+    Latencies are in µs."""
 
     cores: float = 0.0
     """The mean number of cores in use on the busiest node."""
     processes: int = 0
     """The highest number of rqlited processes that one node had at one time."""
     running: int = 0
-    """The same, without those that were paused."""
+    """The highest number of rqlited processes that one node had at one time, not counting paused
+    ones."""
     wakes: list[int] = Factory(list[int])
+    """The latency of each successful query that had to wake its database."""
     queries: list[int] = Factory(list[int])
+    """The latency of each other successful query."""
     failed: int = 0
 
 
 @define
 class _Stopwatch:
-    """Intercepts the end of a query to record its latency."""
+    """A wrapper around a query's client, which also calls ``note`` when the query ends, so that its
+    latency is recorded."""
 
     client: QueryClient
     database: tuple[str, str]
@@ -108,12 +118,13 @@ class Trial:
         self._running = list(world.machines.values())
         self._next = cycle(self._rng.sample(range(load.databases), load.databases))
         self._visited: list[tuple[int, Query]] = []
-        """The numbers of the databases being visited, each with the first query of its visit."""
+        """The databases that clients are using now. Each entry has the database's number, and the
+        query that began its visit."""
         self._last = 0
-        """The number of the database that was used last. Queries go to it while no visit is being
-        served."""
-        self._seen = Seen()
-        self._over = False
+        """The number of the database that was used last. Queries go to it when no visit's first
+        query has ended yet."""
+        self._measurement = Measurement()
+        self._stopped = False
         preload.put(world, self._running, load.databases)
         world.start()
         self._schedule.at(FORMING, self._plan_visit)
@@ -121,46 +132,51 @@ class Trial:
         if load.queries:
             self._query()
 
-    def measure(self, longest: int = MEASURED_FOR[1]) -> Seen:
+    def measure(self, longest: int = MEASURED_FOR[1]) -> Measurement:
+        """Run the load for one period of at most ``longest`` µs, and return what was measured in
+        it."""
         load = self._load
         schedule = self._schedule
         enough = min(WAKES * load.between_visits, QUERIES * SECOND // max(1, load.queries))
         seconds = max(MEASURED_FOR[0], min(enough, longest)) // SECOND
-        seen = self._seen = Seen()
-        before = self._used()
+        measurement = self._measurement = Measurement()
+        before = self._cpu_used()
         for _ in range(seconds):
             schedule.run(schedule.now + SECOND)
             for machine in self._running:
                 processes = machine.processes.values()
-                seen.processes = max(seen.processes, len(processes))
-                seen.running = max(seen.running, sum(not it.unused for it in processes))
-        used = [now - then for now, then in zip(self._used(), before, strict=True)]
-        seen.cores = max(used) / (seconds * SECOND)
-        return seen
+                measurement.processes = max(measurement.processes, len(processes))
+                measurement.running = max(
+                    measurement.running, sum(not process.unused for process in processes)
+                )
+        used = [now - then for now, then in zip(self._cpu_used(), before, strict=True)]
+        measurement.cores = max(used) / (seconds * SECOND)
+        return measurement
 
     def lose_a_node(self) -> None:
-        """Crash the usual coordinator at the start of the next ``measure``, so that the queries
-        that fail with it count there."""
+        """Crash the first machine, whose node usually coordinates. The crash happens at the start
+        of the next :meth:`measure`, so that the queries that it makes fail count in that period."""
         self._schedule.after(0, self._running.pop(0).crash)
 
     def finish(self) -> None:
         """Stop the load. Pending queries count towards the last measurement."""
-        self._over = True
+        self._stopped = True
         self._schedule.run(self._schedule.now + timings.QUERY_TIMEOUT)
 
-    def _used(self) -> list[float]:
+    def _cpu_used(self) -> list[float]:
+        """Return the CPU time that each running machine has used so far, in µs."""
         return [machine.host.cpu.used() for machine in self._running if machine.host.cpu]
 
     def _plan_visit(self) -> None:
-        if not self._over:
+        if not self._stopped:
             between = self._load.between_visits
             self._schedule.after(self._rng.randrange(between), self._visit)
             self._schedule.after(between, self._plan_visit)
 
     def _visit(self) -> None:
-        """Begin a visit to the next database. The visit sends a few queries of its own, so that the
-        database stays awake until the visit ends even without other queries."""
-        if self._over:
+        """Begin to use the next database, with a write that wakes it. Also schedule a few queries,
+        so that the database stays awake for the whole visit even if no other query goes to it."""
+        if self._stopped:
             return
         load = self._load
         number = next(self._next)
@@ -173,7 +189,7 @@ class Trial:
         self._schedule.after(load.visit, self._visited.remove, visit)
 
     def _query(self) -> None:
-        if self._over:
+        if self._stopped:
             return
         served = [number for number, first in self._visited if first.over]
         self._use(self._rng.choice(served or [self._last]))
@@ -182,7 +198,7 @@ class Trial:
 
     def _use(self, number: int) -> None:
         self._last = number
-        if not self._over:
+        if not self._stopped:
             self._send(number, writes=self._rng.random() < self._load.writes)
 
     def _send(self, number: int, *, writes: bool, wakes: bool = False) -> Query:
@@ -192,8 +208,10 @@ class Trial:
         return query
 
     def _note(self, wakes: bool, query: Query) -> None:
-        seen = self._seen
+        measurement = self._measurement
         if query.verdict == "ok":
-            (seen.wakes if wakes else seen.queries).append(self._schedule.now - query.begun)
+            (measurement.wakes if wakes else measurement.queries).append(
+                self._schedule.now - query.begun
+            )
         else:
-            seen.failed += 1
+            measurement.failed += 1

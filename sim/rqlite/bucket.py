@@ -29,8 +29,9 @@ class Bucket:
         return self.histories.setdefault(incarnation, History())
 
     def put(self, incarnation: str, history: History) -> bool:
-        """Store ``history``, without its provisional parts. Returns whether the caller learns of a
-        success. Raises Violation if the bucket has other contents for one of its positions (H8)."""
+        """Merge ``history`` into the bucket, without its provisional tails and origins. Returns
+        whether the put is reported as successful. Raises Violation if the bucket has other writes
+        at one of its positions (H8)."""
         stored = self.history(incarnation)
         if position := stored.conflict(history):
             raise Violation("H8", f"the bucket has other contents at {position} of {incarnation}")

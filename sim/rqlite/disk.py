@@ -38,7 +38,7 @@ class Directory:
     marker: str | None = None
     """The node id in the directory's marker, or None if there is no marker."""
     raft: bool = False
-    """Whether the file of the Raft log is there. The log is blank as long as there is no group."""
+    """Whether the file of the Raft log exists. That log is blank while ``group`` is None."""
     group: int | None = None
     """The number of the Raft group to which the Raft state belongs."""
     values: list[int] = Factory(list[int])
@@ -53,27 +53,30 @@ class Directory:
     folded: int = 0
     """How many rows are checkpointed into ``db.sqlite``. An immutable reader sees only these."""
     skipped: dict[int, int] = Factory(dict[int, int])
-    """Row → its value in the log, for statements that failed in SQLite on this replica only. The
-    table has :data:`NOTHING` there."""
+    """The rows that this replica lacks, because their statements failed in SQLite here only. It
+    maps each row's position in ``values``, where :data:`NOTHING` stands, to the value that the log
+    has."""
     moved: int = 0
-    """How many rows the table had when a snapshot failed, or 0 if none has failed. These rows were
-    moved to the database file, and the next write begins a new write-ahead log."""
+    """How many rows the table had when a snapshot last failed, or 0 if none has failed. The failed
+    snapshot has moved these rows from the write-ahead log to the database file, so the next may
+    miss them."""
     whole: bool = False
-    """Whether the next snapshot copies the whole database (P36)."""
+    """Whether the next snapshot copies the whole database, and not only its write-ahead log
+    (P36)."""
     lacking: set[int] = Factory(set[int])
-    """The positions of rows that are in neither the last snapshot nor the log. The next start loses
-    them."""
+    """The positions in ``values`` of the rows that are in neither the last snapshot nor the log.
+    The next start of rqlited loses them."""
     dirty: bool = False
     """Whether there were writes after the last snapshot. If so, an exit may leave the WAL without a
     checkpoint."""
     opens: int = 0
-    """How often the files were opened for writing. This models the file's stamp, from which a
-    reader of the sealed copy detects a change."""
+    """How often the files were opened for writing. This stands for the file's stamp, which is the
+    metadata by which a reader of the sealed copy detects a change."""
     kept: tuple[Seal, int] | None = None
     """The contents of ``seal.json``: the seal of the last clean stop, and the value of ``opens`` at
     that time."""
     retained: list[int] | None = None
-    """The rows of the file that the last clean stop has left. During a wake, that file stays
+    """During a wake, the rows of the database file that the last clean stop has left, which stays
     readable under a second name. At other times this is None."""
     synced: bool = True
     """Whether ``db.sqlite`` has been synced to the disk. rqlited itself never syncs it."""
@@ -83,28 +86,29 @@ class Directory:
     rolled_back: bool = False
     """Whether the directory was restored from a backup, and has followed no leader since."""
     past: int = 0
-    """The value of ``Group.past`` when this replica last followed a leader."""
+    """Which branch of the database's history this replica is on: the value of ``Group.past`` when
+    it last followed a leader. It is 0 unless a rollback has made the history diverge (P71)."""
     pid: int = 0
     """The pid of the rqlited that has this directory open, or 0."""
     generation: int = 1
     entries: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     """For each row of ``values``, the index of its log entry and the value that the entry has."""
     term: int = 1
+    """The term of the last committed entry in the log."""
     last: int = 0
-    """The term and index of the last committed entry in the log. That entry may not be applied
-    yet."""
+    """The index of the last committed entry in the log. That entry may not be applied yet."""
     uncommitted: tuple[Rows, ...] = ()
     """The rows of each entry after the last committed one. This replica appended them as a leader,
     and then lost its majority."""
     snapshot_index: int = 0
     cut: int = 0
-    """The log no longer has the entries up to this index."""
+    """The index up to which the log was truncated. The log has only the entries after it."""
     received: int = 0
     """The index of the last snapshot that a leader has sent to this replica instead of entries, or
     0."""
     ledger: Writes = Factory(dict[int, Rows])
-    """Every write that this generation has committed. The members share one ledger, and only the
-    checks read it."""
+    """Raft index → rows, for every write that this generation has committed. All members share this
+    one dictionary, which exists for the checks and has no counterpart on a real disk."""
 
     @property
     def log_end(self) -> LogEnd:
@@ -112,12 +116,13 @@ class Directory:
         return LogEnd(self.generation, self.term, index)
 
     def writes(self, after: int) -> Writes:
-        """Return the log's writes after this index, including those that are not committed."""
-        found: Writes = {}
+        """Return the rows of each log entry after the index ``after``, by index. Entries that are
+        not committed are included."""
+        committed: Writes = {}
         for index, row in self.entries[bisect_left(self.entries, (after + 1,)) :]:
-            found[index] = (*found.get(index, ()), row)
+            committed[index] = (*committed.get(index, ()), row)
         first = max(self.last, self.index) + 1
-        return found | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
+        return committed | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
 
     def bootstrap(self, generation: Generation, rows: list[int]) -> None:
         """Write a generation's first snapshot, with the rows of its origin."""
@@ -133,12 +138,12 @@ class Directory:
 
     @property
     def complete(self) -> bool:
-        """Whether this replica has skipped no entry."""
+        """Whether this replica's table has every row, so that none was skipped or lost."""
         return NOTHING not in self.values
 
     def commit(self, entry: Entry, index: int) -> None:
-        """Apply the entry of this index on the leader's replica. Followers copy the result
-        (:meth:`Directory.apply`)."""
+        """Apply ``entry`` at this Raft index on the leader's replica. Followers later copy the
+        resulting rows (:meth:`Directory.apply`)."""
         if self.past:
             entry.rebase(self.state)
         self.state, rows = entry.apply(self.state)
@@ -166,9 +171,9 @@ class Directory:
         ]
 
     def fold(self) -> None:
-        """Take a snapshot and cut the log, so that a row which is not in the snapshot is lost for
-        good. A snapshot only adds the contents of the write-ahead log to the previous snapshot,
-        unless ``whole`` is set."""
+        """Take a Raft snapshot of the table, after which a replay no longer repairs skipped rows.
+        Unless ``whole`` is set, the snapshot only adds the write-ahead log to the previous one, so
+        it misses the rows that a failed snapshot has ``moved``."""
         if self.moved and not self.whole and len(self.values) > self.moved:
             self.lacking.update(range(self.snapshot, self.moved))
         self.snapshot = self.folded = len(self.values)
@@ -196,12 +201,13 @@ class Directory:
         return hashlib.blake2b(repr(self.values).encode(), digest_size=16).digest()
 
     def copy(self) -> Directory:
-        """Return a copy whose rows and log can change independently. The ledger stays shared."""
-        own = {
+        """Return a copy of the directory whose rows and log can change independently. Only
+        ``ledger`` stays shared."""
+        copies = {
             name: getattr(self, name).copy()
             for name in ("values", "entries", "unsynced", "skipped", "lacking")
         }
-        return evolve(self, **own)
+        return evolve(self, **copies)
 
     def crash(self, rng: Random) -> None:
         """Handle the end of the process that had the directory open. All synced entries survive,
@@ -226,13 +232,16 @@ class Backup:
 
 
 class Disk:
-    """One machine's disk. It survives every crash; ``wipe`` replaces it by an empty one."""
+    """One machine's disk, with the node's store, the replicas' directories and their histories.
+    What is synced survives every crash."""
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self.on_durable: Callable[[tuple[Write, ...]], None] = _unwatched
-        """A callback that gets each transaction once it is durable."""
+        self.on_durable: Callable[[tuple[Write, ...]], None] = _ignore
+        """A callback that gets the writes of each transaction of the node's store, once it is
+        durable."""
         self.rows: dict[str, bytes] = {}
+        """The durable rows of the node's store, by key."""
         self._unsynced: list[tuple[Write, ...]] = []
         self.directories: dict[str, Directory] = {}
         self.trash: list[Directory] = []
@@ -254,7 +263,8 @@ class Disk:
     # The node's store.
 
     def write(self, batch: tuple[Write, ...]) -> None:
-        """Begin to make the rows of one step durable. A crash keeps either all of them or none."""
+        """Write the rows of one engine step to the node's store, as a transaction that is not
+        synced yet. A crash keeps either all of them or none."""
         self._unsynced.append(batch)
 
     def sync(self) -> None:
@@ -268,8 +278,8 @@ class Disk:
         return not self._unsynced
 
     def lose_unsynced(self) -> None:
-        """Handle the end of the node's process, or of the machine, during a commit. Whole
-        transactions survive, in order, up to a random point."""
+        """Lose a random number of the store's newest unsynced transactions, and make the older ones
+        durable. This happens when the node's process or the machine dies during a commit."""
         kept = int(self._rng.random() * (len(self._unsynced) + 1)) if self._unsynced else 0
         for batch in self._unsynced[:kept]:
             self._apply(batch)
@@ -290,18 +300,18 @@ class Disk:
 
     def make(self, internal: str, incarnation: str) -> Directory:
         """Return the incarnation's directory, and create it if there is none."""
-        found = self.directories.get(incarnation)
-        if found is None:
-            found = self.directories[incarnation] = Directory(internal, incarnation)
-        return found
+        directory = self.directories.get(incarnation)
+        if directory is None:
+            directory = self.directories[incarnation] = Directory(internal, incarnation)
+        return directory
 
     def move_to_trash(self, incarnation: str) -> None:
-        """Move the incarnation's directory to the trash, since nothing is ever removed at once. The
-        tail of its log is kept in the history."""
-        found = self.directories.pop(incarnation, None)
-        if found is not None:
-            self.keep_tail(found)
-            self.trash.append(found)
+        """Move the incarnation's directory to the trash, as a real node does instead of deleting
+        it. The entries of its log that are not archived are kept in the history."""
+        directory = self.directories.pop(incarnation, None)
+        if directory is not None:
+            self.keep_tail(directory)
+            self.trash.append(directory)
 
     # Histories.
 
@@ -310,6 +320,8 @@ class Disk:
         return self.histories.setdefault(incarnation, History())
 
     def has_files(self, incarnation: str) -> bool:
+        """Return whether the disk has a replica of this incarnation, or a checkpoint in its
+        history."""
         logs = self.history(incarnation).logs.values()
         return incarnation in self.directories or any(log.checkpoints for log in logs)
 
@@ -346,8 +358,9 @@ class Disk:
         directory.cut = max(directory.cut, may_cut(applied, log.reach(directory.cut)))
 
     def keep_tail(self, directory: Directory) -> LogEnd | None:
-        """Keep the entries that a stopped replica's log has beyond its history, as a provisional
-        tail. Returns the end of the log, or None if there is no log."""
+        """Store the entries of a stopped replica's log that are not archived in its history, as a
+        provisional tail, since they may not be committed. Returns the end of the log, or None if
+        there is no log."""
         if directory.group is None and not directory.cut:
             return None
         history = self.history(directory.incarnation)
@@ -361,8 +374,8 @@ class Disk:
         return end
 
     def lose_power(self) -> None:
-        """Damage the database files that were not synced. They lose pages but keep their stamps, so
-        a stamp does not reveal the damage."""
+        """Damage the database files that were not synced, as a power loss does. Their stamps
+        (``opens``) stay the same, so a reader cannot detect the damage from them."""
         for directory in self.directories.values():
             directory.torn = directory.torn or not directory.synced
 
@@ -370,7 +383,7 @@ class Disk:
         """Erase the replicas' directories and histories. If ``whole`` is true, erase the node's
         store too."""
         assert all(not directory.pid for directory in self.directories.values()), (
-            "a wiped disk has no readers"
+            "a disk is wiped while an rqlited has a directory open"
         )
         if whole:
             self.rows = {}
@@ -391,7 +404,7 @@ class Disk:
         """Roll the node's store back to a backup. If ``whole`` is true, roll the replicas'
         directories back too."""
         assert all(not directory.pid for directory in self.directories.values()), (
-            "a restored disk has no readers"
+            "a disk is restored while an rqlited has a directory open"
         )
         self.rows = backup.rows.copy()
         self._unsynced.clear()
@@ -399,8 +412,8 @@ class Disk:
             self.restore_directories(backup)
 
     def restore_directories(self, backup: Backup) -> None:
-        """Put the replicas back with their old stamps, as restoring a snapshot of the file system
-        does."""
+        """Replace the replicas' directories and the histories by those of a backup. The files get
+        their old stamps back, as when a snapshot of the file system is restored."""
         self.directories = {
             name: directory.copy() for name, directory in backup.directories.items()
         }
@@ -412,10 +425,12 @@ class Disk:
         self.lose_power()
 
 
-# Each of the next two functions is a guard that ``tests.ablations.history`` switches off.
+# These guards are separate functions so that ``tests.ablations.history`` can disable each.
 
 
 def may_cut(applied: int, archived: int) -> int:
+    """Return the index up to which a log may be truncated. Entries that are not archived must
+    stay."""
     return min(applied, archived)
 
 
@@ -423,5 +438,5 @@ def keep_provisional(history: History, end: LogEnd, tail: Tail) -> None:
     history.tails[end] = tail
 
 
-def _unwatched(_batch: tuple[Write, ...]) -> None:
+def _ignore(_batch: tuple[Write, ...]) -> None:
     return None

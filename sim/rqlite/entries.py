@@ -14,7 +14,8 @@ from sim.violation import Violation
 
 @frozen
 class StateRow:
-    """The row that every database has for its writers."""
+    """The row in which a database records its current writer's epoch, and counts the batches of
+    writes that it has applied."""
 
     epoch: int = 0
     """The fencing token, which each takeover increments."""
@@ -26,8 +27,8 @@ class StateRow:
 
 @define(eq=False)
 class Entry:
-    """A log entry. This base class inserts its rows without a fence. Only tests of the model
-    append one."""
+    """An entry of the Raft log. This base class inserts its rows without checking a writer's epoch,
+    and only the tests of the model use it directly."""
 
     rows: tuple[int, ...] = ()
     result: StateRow = StateRow()
@@ -35,18 +36,20 @@ class Entry:
     outcome ``ok``."""
 
     def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
-        """Return the new state row, and the rows to insert."""
+        """Return the state row after this entry is applied to ``state``, and the rows that the
+        entry inserts."""
         return state, self.rows
 
     def rebase(self, state: StateRow) -> None:
-        """Exempt this entry from the check for lost updates, because it may have been computed in
-        another past of the database (P71)."""
+        """Treat this entry as if it had been computed from ``state``, so that it passes the check
+        for lost updates. This is needed once a rollback has made the database's history diverge
+        (P71)."""
 
 
 @define(eq=False, kw_only=True)
 class Takeover(Entry):
-    """The entry with which a writer fences all earlier writers: ``epoch += 1, began = batches``. If
-    ``where`` is set, the entry has an effect only if that is the stored epoch."""
+    """The entry with which a writer invalidates the batches of all earlier writers, by incrementing
+    the epoch. If ``where`` is set, the entry has an effect only if the stored epoch equals it."""
 
     where: int | None = None
 
@@ -58,13 +61,13 @@ class Takeover(Entry):
 
 @define(eq=False, kw_only=True)
 class Batch(Entry):
-    """The change set of one or more writes. It has no effect if another takeover has ended its
-    ``epoch``."""
+    """The entry that carries one or more clients' writes. It has no effect if another writer has
+    taken over, so that the stored epoch is above its ``epoch``."""
 
     epoch: int
     base: int
-    """How many batches the replica had when this one was computed. Only the check for lost updates
-    reads it."""
+    """How many batches the writer's replica had applied when this batch was computed. Only the
+    check for lost updates reads this."""
 
     def fenced(self, state: StateRow) -> bool:
         return state.epoch > self.epoch

@@ -25,7 +25,8 @@ class Gap(Exception):
 
 @frozen
 class Tail:
-    """A stopped log's writes after index ``after``. They may not be committed."""
+    """The writes after the index ``after`` in the log of a stopped replica. Some of them may not be
+    committed."""
 
     after: int
     writes: Writes
@@ -36,10 +37,12 @@ class Log:
     """The archived part of one generation's log."""
 
     ranges: list[tuple[int, int]] = Factory(list[tuple[int, int]])
-    """Sorted, disjoint ranges ``(after, through]`` of indexes whose writes are all here."""
+    """The ranges ``(after, through]`` of Raft indexes that are archived completely. They are sorted
+    and disjoint."""
     writes: Writes = Factory(dict[int, Rows])
     checkpoints: dict[int, Rows] = Factory(dict[int, Rows])
-    """Index → all rows at that index. The generation's origin is one of them."""
+    """Raft index → all rows that the database had at that index. One checkpoint has the rows with
+    which the generation began."""
 
     def has(self, index: int) -> bool:
         """Return whether the entry of this index is archived."""
@@ -55,13 +58,13 @@ class Log:
         if through <= after:
             return
         self.writes |= {at: rows for at, rows in writes.items() if after < at <= through}
-        apart: list[tuple[int, int]] = []
+        disjoint: list[tuple[int, int]] = []
         for first, last in self.ranges:
             if last < after or through < first:
-                apart.append((first, last))
+                disjoint.append((first, last))
             else:
                 after, through = min(after, first), max(through, last)
-        self.ranges = sorted([*apart, (after, through)])
+        self.ranges = sorted([*disjoint, (after, through)])
 
     def rows(self, position: Position) -> Rows:
         """Return the rows at ``position``, which are the newest checkpoint up to there and the
@@ -91,19 +94,22 @@ class History:
     logs: dict[int, Log] = Factory(dict[int, Log])
     """The archived log of each generation, by the generation's number."""
     chain: dict[int, Generation] = Factory(dict[int, Generation])
-    """The generations that this history knows to be published, by their number."""
+    """The generations that were recorded here after their publication in the database's record, by
+    number."""
     origins: dict[Origin, Rows] = Factory(dict[Origin, Rows])
-    """The rows of each origin that was fetched, even for a generation that was never published."""
+    """The rows of each origin (the contents with which a generation begins) that was fetched, even
+    if its generation was never published."""
     tails: dict[LogEnd, Tail] = Factory(dict[LogEnd, Tail])
-    """The provisional tails of stopped logs. A tail becomes history when a published generation
-    names its end."""
+    """The end of a stopped replica's log → its entries that are not archived, and may not be
+    committed. Such a tail is archived once a published generation names that end as its
+    predecessor's."""
 
     def log(self, generation: int) -> Log:
         return self.logs.setdefault(generation, Log())
 
     def rows(self, position: Position, term: int = 0) -> Rows:
-        """Return the rows at ``position``, or raise Gap. As in an ``Origin``, ``term`` selects a
-        provisional tail that ends at this position."""
+        """Return the database's rows at ``position``, or raise Gap. If one of the ``tails`` ends at
+        this position in the Raft term ``term``, its writes are used too."""
         tail = self.tails.get(LogEnd(position.generation, term, position.index))
         if tail is None:
             return self.logs.get(position.generation, _NO_LOG).rows(position)
@@ -111,6 +117,7 @@ class History:
         return before + _between(tail.writes, tail.after, position.index)
 
     def holds(self, position: Position, term: int = 0) -> bool:
+        """Return whether :meth:`rows` can restore this position."""
         try:
             self.rows(position, term)
         except Gap:
@@ -131,9 +138,9 @@ class History:
         begins. Returns None for any other origin."""
         if origin in self.origins:
             return self.origins[origin]
-        for segment in self.chain.values():
-            if segment.origin == origin and self.holds(segment.start):
-                return self.rows(segment.start)
+        for generation in self.chain.values():
+            if generation.origin == origin and self.holds(generation.start):
+                return self.rows(generation.start)
         return None
 
     def covers(self, other: History) -> bool:
@@ -158,9 +165,10 @@ class History:
         return None
 
     def begin(self, generation: Generation) -> None:
-        """Link a published generation to its origin, and promote the provisional tail of its
-        predecessor to history. Either step is skipped if this history lacks the data for it. Raises
-        Violation if the generation is already linked to another origin (H1)."""
+        """Record a published generation: store its origin's rows as its first checkpoint, and
+        archive the tail that ends the previous generation. Either step is skipped if this history
+        lacks the data. Raises Violation if the generation is already recorded with another origin
+        (H1)."""
         if self.chain.setdefault(generation.number, generation).origin != generation.origin:
             first = self.chain[generation.number]
             raise Violation("H1", f"a generation has two origins: {first}, {generation}")
@@ -189,8 +197,9 @@ class History:
         return copy
 
 
-# The following function is a guard that ``tests.ablations.history`` switches off.
+# This guard is a separate function so that ``tests.ablations.history`` can disable it.
 
 
 def complete(log: Log, after: int, through: int) -> bool:
+    """Return whether all entries in the range ``(after, through]`` are archived."""
     return log.reach(after) >= through

@@ -41,14 +41,18 @@ class Host:
     binary: bool = True
     """Whether there is an rqlited that can be executed."""
     start_lag: int = 0
+    """The extra time that every start of an rqlited takes here, in µs, so that another machine wins
+    the election."""
     start_faults: list[StartFault] = Factory(list[StartFault])
     pids: int = 100
+    """The pid that was assigned last."""
     failing_statements: int = 0
     """How many more statements will fail in SQLite here, as if memory were short."""
     name: str = ""
     address: str = Factory(lambda self: self.name, takes_self=True)
+    """The host part of this machine's Raft address."""
     port: int = Config("").raft
-    """The host and the port of this machine's Raft address."""
+    """The port of this machine's Raft address."""
     firewall: Literal["", "in", "out", "both"] = ""
     """The direction in which connections to the Raft port are blocked."""
     gateway_closed: bool = False
@@ -56,14 +60,17 @@ class Host:
     cpu: Cpu | None = None
     """The machine's CPU, or None if it has an unlimited number of cores."""
     full_costs: bool = False
-    """Whether starts take ``START_WORK``, and the node's backlog delays its timers."""
+    """Whether the CPU costs that were measured on a busy machine apply: each start takes
+    ``timings.START_WORK`` more, and the inputs that wait in the node delay its timers."""
     flush: int = 0
     """The additional time of each flush of the disk, in µs."""
     hung_until: int = 0
-    """No flush ends before this time."""
+    """The time until which the disk hangs, in µs. No flush of the disk ends before then."""
     needs_reserve: Callable[[str], bool] = lambda _incarnation: False
-    """Returns whether the node lets this database start in its disk's reserve (P37)."""
+    """A function that returns whether this incarnation's rqlited may start although the free disk
+    space is below the reserve (P37)."""
     node_responds: Callable[[], bool] = lambda: False
+    """A function that returns whether the machine's node is up and not paused."""
 
     def has_room(self, start: Start) -> bool:
         """Return whether the disk has room for this start."""
@@ -80,7 +87,8 @@ class Host:
             self.cpu.do(process, needs, call, *arguments)
 
     def forget(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
-        """Remove a process that has exited. Returns its unfinished calls."""
+        """Remove a process that has exited from the CPU. Returns its calls that were still waiting
+        for CPU time, each with its arguments."""
         return [] if self.cpu is None else self.cpu.ended(process)
 
     def after(
@@ -96,6 +104,7 @@ class Host:
             self.schedule.after(delay - needs, self.cpu.do, process, needs, call, *arguments)
 
     def spawn(self) -> int:
+        """Return the pid for a new process."""
         self.pids += 1
         return self.pids
 

@@ -27,9 +27,8 @@ the table's rows, as an append-only list, and how many of them the read saw."""
 
 NO_ROWS: Final[list[int]] = []
 
-# These bounds are precomputed because every write uses them, and can so draw its random time
-# without a call of ``between``.
-_WRITE_FROM: Final = timings.WRITE[0]
+# Every write draws this latency, so its bounds are precomputed to save a call of ``between``.
+_WRITE_MIN: Final = timings.WRITE[0]
 _WRITE_SPAN: Final = timings.WRITE[1] - timings.WRITE[0]
 
 
@@ -46,7 +45,11 @@ class Member(ABC):
         self.address = f"{host.address}:{host.port}"
         self.alive = True
         self.replayed = False
+        """Whether the process has replayed its log. Until then, a weak read sees only the last
+        snapshot."""
         self.leader = False
+        """Whether the process believes that it is the leader. Another one may have been elected
+        meanwhile."""
         self.known_leader: str | None = None
         """The node id of the leader that this process has logged last. It is empty if the process
         knows no leader, and None before the first report."""
@@ -62,21 +65,24 @@ class Member(ABC):
         self.paused = False
         """Whether the process is frozen or stopped."""
         self.unused = False
-        """Whether its node has reported that nobody needs the process."""
+        """Whether the node has reported to its engine that this process is not in use, so that it
+        may be paused."""
         self.used_at = 0
         self.resumed_at = 0
         self.on_needed: Callable[[], None] = lambda: None
-        """Is called at a use of the process while it is ``unused``."""
+        """A callback that is called when the process is used while it is marked as ``unused``."""
         self.on_replicated: Callable[[], None] = lambda: None
-        """Is called when the only member of a group gets another."""
+        """A callback that is called when a second member joins this process's group."""
         self.leaders_seen = 0
-        """How often this process has reported a leader, not counting the loss of one."""
+        """How often ``known_leader`` has changed to a leader. Changes to no leader do not count."""
         self.leaders_logged = 0
         """How often ``known_leader`` has changed."""
         self.stop_reason = ""
         """Why the process was sent SIGTERM, or empty if it was not. Only the checks interpret the
         text."""
         self.pending: dict[int, tuple[Reply, Any]] = {}
+        """The number of each unanswered request → its callback, and the context for that
+        callback."""
         self.reading_until = 0
         """The time at which the last of the reads that are running on this process ends."""
         self._schedule = host.schedule
@@ -85,6 +91,7 @@ class Member(ABC):
         self.flushed_at = 0
         """The time until which Raft's main thread waits for the disk, and handles no request."""
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        """The calls that fell due while the process was paused. They run when it resumes."""
 
     def log_leader(self, node_id: str) -> None:
         """Record the leader that this process knows now, and report it if it has changed. An empty
@@ -99,7 +106,8 @@ class Member(ABC):
             self.on_leader(self)
 
     def use(self) -> None:
-        """Note that somebody needs the process, which has its node resume it."""
+        """Record that the process is being used now. If its node has paused it, this makes the node
+        resume it."""
         self.used_at = self._schedule.now
         if self.unused:
             self.on_needed()
@@ -110,8 +118,8 @@ class Member(ABC):
 
     @abstractmethod
     def follow(self) -> None:
-        """Replay the log, unless that is done already. The group calls this once the process knows
-        a leader, which may be the process itself."""
+        """Report the group's current leader, which may be this process, and replay the log if that
+        has not begun yet. The group calls this when the leader contacts this member."""
 
     @abstractmethod
     def end(self, code: int | None, cause: Cause, detail: str) -> None:
@@ -149,13 +157,13 @@ class Member(ABC):
     # The log.
 
     def hold_writes(self, took: int) -> None:
-        """Let everything that is committed from now on wait for ``took`` µs."""
+        """Make sure that no new log entry commits within the next ``took`` µs."""
         self._committed_at = max(self._committed_at, self._schedule.now + took)
 
     def in_order(self, lasts: int, done: Callable[..., None], *arguments: object) -> None:
         """Call ``done(*arguments)`` when a new log entry has committed, whose statement takes
         ``lasts`` µs. The log is one queue, so an entry commits only after those before it."""
-        took = lasts + (_WRITE_FROM + int(self._random() * _WRITE_SPAN)) * self.host.disk.slowness
+        took = lasts + (_WRITE_MIN + int(self._random() * _WRITE_SPAN)) * self.host.disk.slowness
         # The leader stores an entry before it sends it to the followers, which store it too.
         took += (2 if self.replicated else 1) * timings.LOG_FLUSHES * self.host.flush
         now = self._schedule.now
@@ -166,7 +174,8 @@ class Member(ABC):
     # Flushes.
 
     def flush(self, count: int) -> None:
-        """Begin ``count`` flushes, one after the other, after those that are under way."""
+        """Begin ``count`` flushes of the disk, one after the other and after those that are under
+        way. ``flushed_at`` becomes the time at which the last one ends."""
         begins = max(self.flushed_at, self._schedule.now, self.host.hung_until)
         self.flushed_at = begins + count * self.host.flush
 
@@ -177,7 +186,8 @@ class Member(ABC):
     # Time.
 
     def not_before(self, time: int, call: Callable[..., None], *arguments: object) -> None:
-        """Call ``call(*arguments)`` at ``time``, or at once if that has come."""
+        """Call ``call(*arguments)`` at ``time`` (µs), or at once if that time is not in the
+        future."""
         if time > self._schedule.now:
             self._schedule.at(time, self._happen, call, arguments)
         else:
@@ -197,6 +207,8 @@ class Member(ABC):
         self.host.schedule.after(1, self._happen, call, arguments)
 
     def _happen(self, call: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        """Call ``call(*arguments)`` now, or when the process resumes if it is paused. The call is
+        dropped if the process has exited."""
         if self.alive:
             if self.paused:
                 self._held.append((call, arguments))

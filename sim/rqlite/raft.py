@@ -37,19 +37,21 @@ CATCH_UP: Final = 5 * MILLISECOND
 """The delay after which a follower that was not needed for a commit gets the entry."""
 
 STABLE: Final = 2 * SECOND
-"""A leader that has had a majority for this long must not be deposed by ``TimeoutNow``. A more
-recent leader may be deposed, because no pre-vote can protect a leader that is elected, or comes
-back, while the pre-vote is being held."""
+"""A leader counts as stable once it has had a majority for this long, and an election that would
+depose it is then a violation. A more recent leader may be deposed, because a pre-vote cannot
+protect a leader that is elected, or comes back, while the pre-vote is being held."""
 BACKOFF: Final = 10 * SECOND
-"""A leader retries a member at doubling intervals, up to this one."""
-RELEASED_WITHIN: Final = 15 * SECOND
-"""A leader without a majority holds a request for at most this long, if its node runs. That allows
-for one heartbeat at the default interval, and for the check that follows it."""
+"""The longest interval between a leader's attempts to contact a member. The interval doubles until
+it reaches this limit."""
+MAX_HOLD: Final = 15 * SECOND
+"""It is a violation if a leader without a majority keeps a request waiting for longer than this,
+while its node runs and could make it step down. The limit allows for one heartbeat at the default
+interval, and for the check that follows it."""
 
 
 @define(eq=False)
 class Groups:
-    """All groups of the world, and the links between their machines."""
+    """All Raft groups of the simulated world, and the state of the links between their machines."""
 
     cut: set[tuple[str, str]] = Factory(set[tuple[str, str]])
     """The pairs (from, to) of machines between which no messages pass. The simulated network
@@ -60,12 +62,14 @@ class Groups:
     first: dict[tuple[str, int], tuple[Group, dict[str, str]]] = Factory(
         dict[tuple[str, int], tuple["Group", dict[str, str]]]
     )
-    """(incarnation, generation) → its group, and the voters of its first snapshot."""
+    """(incarnation, generation) → its Raft group, and the voters with which that group was
+    bootstrapped."""
     ledgers: dict[tuple[str, int], Writes] = Factory(dict[tuple[str, int], Writes])
-    """(incarnation, generation) → every write that it has committed. Only checks read them."""
+    """(incarnation, generation) → the rows of every write that it has committed, by Raft index.
+    They are kept for the checks."""
     on_fork: Callable[[str, str], None] | None = None
-    """A callback that gets the incarnation and the internal name of a database that has just got a
-    second past (P71)."""
+    """A callback that gets a database's incarnation and internal name when its history diverges,
+    because a rolled-back member has helped to elect a leader that lacks committed rows (P71)."""
     on_elected: Callable[[Member], None] = lambda _leader: None
 
     def ledger(self, incarnation: str, generation: int) -> Writes:
@@ -77,8 +81,9 @@ class Groups:
         return own is other or (self.connected(own, other) and not (own.firewall or other.firewall))
 
     def connected(self, own: Host, other: Host) -> bool:
-        """Return whether messages pass in both directions. One direction is not enough, because a
-        leader has no use for a follower that cannot answer."""
+        """Return whether messages pass between two machines in both directions, whatever their
+        firewalls do. One direction is not enough, because a leader has no use for a follower that
+        cannot answer."""
         if not self.cut or own is other:
             return True
         return (own.name, other.name) not in self.cut and (other.name, own.name) not in self.cut
@@ -89,17 +94,19 @@ class Groups:
         return None if directory.group is None else self.all[directory.group]
 
     def bootstrap(self, start: Start) -> Group:
-        """Return the group that this member's first snapshot describes. Raises Violation if the
-        other members have bootstrapped with other voters, or if this member is not a voter
-        (P12)."""
+        """Return the Raft group of the generation that a member bootstraps, and create it for the
+        first member. Raises Violation if other members have bootstrapped with other voters, or if
+        this one is not a voter (P12)."""
         key = (start.incarnation, start.generation.number)
         voters = dict(start.voters)
         if key not in self.first:
             self.all.append(Group(self, len(self.all), dict(voters), index=start.generation.index))
             self.first[key] = self.all[-1], voters
-        group, first = self.first[key]
-        if voters != first or start.node_id not in voters:
-            raise Violation("P12", f"{start.node_id} bootstraps with {voters}, others with {first}")
+        group, first_voters = self.first[key]
+        if voters != first_voters or start.node_id not in voters:
+            raise Violation(
+                "P12", f"{start.node_id} bootstraps with {voters}, others with {first_voters}"
+            )
         return group
 
     def disturbed(self) -> None:
@@ -121,28 +128,31 @@ class Group:
     running: dict[str, Member] = Factory(dict[str, Member])
     leader: Member | None = None
     term: int = 0
-    """The term grows whenever a leader is elected or lost. Writes that were sent to the previous
-    leader then end with an unknown outcome."""
+    """A counter that grows whenever a leader is elected or lost. A write that was sent under an
+    earlier value ends with an unknown outcome. The members' Raft terms are in ``terms``."""
     terms: dict[str, int] = Factory(dict[str, int])
-    """Node id → the current term that this member has stored. Only comparisons among these mean
-    anything, and none with ``term``."""
+    """Node id → the Raft term that this member has stored. These values can be compared with each
+    other, but not with ``term``."""
     voted_in: dict[str, int] = Factory(dict[str, int])
-    """Node id → the last of those terms in which this member has voted."""
+    """Node id → the last Raft term (as in ``terms``) in which this member has voted."""
     index: int = 0
+    """The index of the last committed entry."""
     tail: list[Entry] = Factory(list[Entry])
     """The entries that the leader has appended and that no majority has yet. Any prefix of them may
     survive the loss of the leader."""
     past: int = 0
     """How often a rolled-back member has helped to elect a leader that lacks committed rows. Each
-    such election gives the database another past (P71)."""
+    such election makes the database's history diverge, and this number identifies the new branch
+    (P71)."""
     _committed: int = 0
     """How many rows are committed."""
     _moved_at: int = 0
+    """The time at which ``index`` last advanced."""
     _moves: deque[tuple[int, int]] = Factory(lambda: deque(maxlen=1000))
-    """The time and the new index of each recent change. With these, a follower lags under steady
-    writes but keeps advancing."""
-    _before: int = 0
-    """The value of the index ``LAG`` ago."""
+    """The time and the new value of each recent advance of ``index``. They are used to compute a
+    follower's applied index, which lags under steady writes but keeps advancing."""
+    _lagging_index: int = 0
+    """The value that ``index`` had ``LAG`` µs ago, which is what followers have applied."""
     _catching_up: bool = False
     _stable_since: int = 0
     """The time of the last election, or the last time at which the leader had no majority."""
@@ -213,24 +223,27 @@ class Group:
             due = self._moved_at + (0 if member is leader else LAG)
             if len(directory.values) == len(leader.directory.values):
                 while self._moves and self._moves[0][0] + LAG <= now:
-                    self._before = self._moves.popleft()[1]
-                directory.index = self.index if now >= due else max(directory.index, self._before)
+                    self._lagging_index = self._moves.popleft()[1]
+                directory.index = (
+                    self.index if now >= due else max(directory.index, self._lagging_index)
+                )
                 self._same_log(directory)
         return directory.index
 
     # Members that start, join, leave and exit.
 
     def up(self, member: Member) -> None:
-        """Add a member whose process has begun to listen. A leader finds the member at its next
-        retry."""
+        """Add a member whose process has begun to listen to the running ones. The leader contacts
+        it at its next retry."""
         member.replicated = True
         self.running[member.start.node_id] = member
         self._note_quorum()
         self._contact_soon(member)
 
     def admit(self, joiner: Member) -> bool:
-        """Handle a ``-join``: add the joiner, or update its address. Returns False unless the
-        leader reaches a majority of the resulting voters."""
+        """Handle an rqlited's ``-join``: add ``joiner`` to the configuration, or update its
+        address. Returns whether that has succeeded, for which a leader must reach a majority of the
+        resulting voters."""
         leader = self.leader
         node_id = joiner.start.node_id
         if leader is None or not self.groups.linked(leader.host, joiner.host):
@@ -305,8 +318,9 @@ class Group:
             self.disturbed()
 
     def disturbed(self) -> None:
-        """React to a change of a process or a link. A leader that runs contacts the members that
-        need it. One that has been replaced learns so from any member that has a later term."""
+        """React to a change of a process or a link. The leader contacts the members that are behind
+        or do not follow it. A replaced leader steps down if it reaches a member with a later
+        term."""
         if not self.replicated:
             return
         self._note_quorum()
@@ -329,13 +343,15 @@ class Group:
                     self._failing_since.pop(node_id, None)
 
     def _reaches(self, own: Member, other: Member) -> bool:
-        """Like :meth:`is_live`, but this is a connection, which has a paused process resumed."""
+        """Return whether ``own`` can reach ``other``, as :meth:`is_live` does. This models a real
+        connection, so ``other`` is first resumed if its node has paused it."""
         if other.stopped and self.groups.linked(own.host, other.host):
             other.use()
         return self.is_live(own, other)
 
     def replicates_to(self, member: Member) -> bool:
-        """Return whether a leader runs, and sends this member something several times a second."""
+        """Return whether ``member`` gets heartbeats from a leader: one that is another process, is
+        not paused, and can reach it."""
         leader = self.leader
         if leader is None or leader is member or leader.paused:
             return False
@@ -347,7 +363,8 @@ class Group:
         return self.terms.get(member.start.node_id, 0)
 
     def state_of(self, follower: Member, leader: Member) -> FollowerState:
-        """Compare a member with one that believes that it leads."""
+        """Return whether ``follower`` is ``current``, is ``behind``, or has a ``later term``,
+        compared with the log and the term of ``leader``."""
         if self.term_of(follower) > self.term_of(leader):
             return "later term"
         self.applied(follower)
@@ -367,7 +384,8 @@ class Group:
         member.log_leader("")
 
     def _meets_later_term(self, leader: Member) -> bool:
-        """Let a leader step down if a member that it reaches has a later term."""
+        """Make a leader step down if a member that it reaches has a later term. Returns whether it
+        has stepped down."""
         terms = [self.term_of(it) for it in self.running.values() if self.is_live(leader, it)]
         if not leader.leader or max(terms, default=0) <= self.term_of(leader):
             return False
@@ -375,7 +393,9 @@ class Group:
         return True
 
     def has_quorum(self, leader: Member) -> list[Member]:
-        """Like :meth:`quorum`, for a leader that sends entries. It may step down instead."""
+        """Return the majority of voters that a leader reaches when it sends entries, or an empty
+        list. Unlike :meth:`quorum`, this resumes paused members, and the leader steps down if one
+        has a later term."""
         for member in [*self.running.values()]:
             if member.unused and self.groups.linked(leader.host, member.host):
                 member.use()
@@ -384,8 +404,8 @@ class Group:
     # Leading.
 
     def _contact_soon(self, member: Member) -> None:
-        """Schedule the leader's next attempt to contact a member. Its backoff has grown for as long
-        as it has run without reaching that member."""
+        """Schedule the leader's next attempt to contact a member. The longer the leader has been
+        failing to reach that member, the longer it waits, up to ``BACKOFF``."""
         if (leader := self.leader) is not None:
             now = leader.host.schedule.now
             failing_since = self._failing_since.get(member.start.node_id, now)
@@ -394,13 +414,15 @@ class Group:
             leader.after((longest // 10, longest), self._contact, leader, member)
 
     def _contact(self, leader: Member, member: Member) -> None:
-        """Make ``member`` follow the leader, if that can reach it."""
+        """Make ``member`` follow ``leader``, if that is still the leader and can reach the
+        member."""
         if leader is not self.leader or self.running.get(member.start.node_id) is not member:
             return
         if self._reaches(leader, member) and not self._meets_later_term(leader):
             self._lead(leader, member)
 
     def _lead(self, leader: Member, member: Member) -> None:
+        """Make ``member`` adopt the leader's term, copy its log, and follow it."""
         self._failing_since.pop(member.start.node_id, None)
         if member is not leader and self.term_of(member) < self.term_of(leader):
             self.adopt_term(member, self.term_of(leader))
@@ -408,18 +430,21 @@ class Group:
         member.follow()
 
     def _note_quorum(self) -> None:
+        """Restart the period after which the leader counts as stable, unless it has a majority now
+        and had one at the last call."""
         if (leader := self.leader) is not None:
-            has = not leader.frozen and bool(self.quorum(leader))
-            if not (has and self._had_quorum):
+            has_majority = not leader.frozen and bool(self.quorum(leader))
+            if not (has_majority and self._had_quorum):
                 self._stable_since = leader.host.schedule.now
-            self._had_quorum = has
+            self._had_quorum = has_majority
 
     def note_silence(self, member: Member) -> None:
-        """Note that a member does not respond, because its node has not resumed it."""
+        """Note that a paused member cannot respond, because its node is frozen and does not resume
+        it. If that member is the leader, it no longer counts as stable, and may be deposed."""
         if member is self.leader:
             self._stable_since = member.host.schedule.now
 
-    def check_call(self, member: Member) -> None:
+    def check_timeout_now(self, member: Member) -> None:
         """Check a ``TimeoutNow`` that ``member`` receives. Raises Violation if it would depose a
         stable leader."""
         self._note_quorum()
@@ -433,23 +458,23 @@ class Group:
             other for other in self.quorum(leader) if other.known_leader == leader.start.node_id
         ]
         if 2 * len(followers) > len(self.voters):
-            what = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"
-            raise Violation("election", f"{member.host.name} starts an election for {what}")
+            database = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"
+            raise Violation("election", f"{member.host.name} starts an election for {database}")
 
     def timeout_now(self, member: Member) -> None:
         """Let ``member`` campaign without a pre-vote. All members that it reaches adopt its term
         and give up their leader. Those whose log is not longer than its own vote for it."""
         if self.running.get(member.start.node_id) is not member or not member.candidate:
             return
-        votes = self.voters.get(member.start.node_id) == member.address
+        is_voter = self.voters.get(member.start.node_id) == member.address
         others = [other for other in self.running.values() if other is not member]
-        reached = [other for other in others if votes and self._reaches(member, other)]
+        reached = [other for other in others if is_voter and self._reaches(member, other)]
         term = self.term_of(member)
         latest = max(map(self.term_of, reached), default=0)
         if latest > term:
             self.adopt_term(member, latest)
             return
-        electors = [member] if votes else []
+        electors = [member] if is_voter else []
         for other in reached:
             if self.term_of(other) < term:
                 self.adopt_term(other, term)
@@ -472,8 +497,9 @@ class Group:
     def _count_votes(
         self, member: Member, term: int, electors: list[Member], reached: list[Member]
     ) -> None:
-        """End a campaign that has waited for slow disks. Members that have meanwhile gone on to a
-        later term do not count, because they would depose the winner at once."""
+        """Count the votes of a campaign once slow disks have stored them, and elect ``member`` if
+        it has a majority. Voters that have meanwhile gone on to a later term do not count, because
+        they would depose it at once."""
         remaining = [
             other
             for other in (member, *reached)
@@ -493,13 +519,13 @@ class Group:
         self._elected_at = self._stable_since = leader.host.schedule.now
         self._had_quorum = True
         self.index = max(self.index, leader.directory.index)
-        forgetful = any(other.directory.rolled_back for other in (leader, *electors))
-        if forgetful and len(leader.directory.values) < self._committed:
+        any_rolled_back = any(other.directory.rolled_back for other in (leader, *electors))
+        if any_rolled_back and len(leader.directory.values) < self._committed:
             tail = []
             self.past = leader.directory.past = self.past + 1
             ledger = leader.directory.ledger
-            has = {*leader.directory.values}
-            for index in [at for at, rows in ledger.items() if not has.issuperset(rows)]:
+            leader_rows = {*leader.directory.values}
+            for index in [at for at, rows in ledger.items() if not leader_rows.issuperset(rows)]:
                 # These writes are lost (``sim.checks.rollbacks``).
                 del ledger[index]
             if self.groups.on_fork is not None:
@@ -513,18 +539,19 @@ class Group:
             self._lead(leader, member)
 
     def _lose_leader(self) -> None:
-        """Note that the leader can commit nothing more, whether or not it knows that."""
+        """Leave the group without a leader, and end the pending entries' wait for a commit. The
+        former leader's process may still believe that it leads."""
         self.term += 1
         if self.leader is not None:
-            self.leader.directory.uncommitted = _rows(self.leader.directory, self.tail)
+            self.leader.directory.uncommitted = _rows_of_entries(self.leader.directory, self.tail)
         self.tail.clear()
         self.leader = None
 
     # The log.
 
     def commit(self, entry: Entry, reachable: list[Member]) -> None:
-        """Commit all entries up to ``entry``, which a majority has synced. Which of the reachable
-        members are in that majority is random."""
+        """Commit the leader's pending entries up to and including ``entry``. A random majority of
+        the ``reachable`` voters gets them at once, and the other members a moment later."""
         leader = self.leader
         assert leader is not None
         if entry not in self.tail:
@@ -556,12 +583,14 @@ class Group:
                     self._catch_up(member)
 
     def _catch_up(self, member: Member) -> None:
+        """Make a follower's log and rows equal to the leader's, unless the follower has a later
+        term."""
         leader = self.leader
         if leader is None or member is leader or self.term_of(member) > self.term_of(leader):
             return
         member.directory.rolled_back = False
         if member.directory.past != leader.directory.past:
-            _overwrite(member.directory, leader.directory)
+            _truncate_to_common_rows(member.directory, leader.directory)
         mine = member.directory.values
         theirs = leader.directory.values
         member.directory.state = leader.directory.state
@@ -593,22 +622,22 @@ class Group:
             self._moves.append((self._moved_at, self.index))
 
 
-def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
+def _rows_of_entries(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
     """Return the rows that each of these entries would insert if they were applied to this
     replica."""
     state = directory.state
-    found = list[Rows]()
+    rows_by_entry = list[Rows]()
     for entry in entries:
         if directory.past:
             entry.rebase(state)
         state, rows = entry.apply(state)
-        found.append(rows)
-    return tuple(found)
+        rows_by_entry.append(rows)
+    return tuple(rows_by_entry)
 
 
-def _overwrite(own: Directory, leader: Directory) -> None:
-    """Cut a follower's log back to the point up to which it agrees with the log of a leader that
-    has another past (P71)."""
+def _truncate_to_common_rows(own: Directory, leader: Directory) -> None:
+    """Truncate the log of the follower's directory ``own`` to the rows that it has in common with
+    the leader's, after a rollback has made their histories diverge (P71)."""
     pairs = enumerate(zip(own.values, leader.values, strict=False))
     common = next((row for row, (value, other) in pairs if value != other), len(leader.values))
     if common < len(own.values):
@@ -652,14 +681,16 @@ def forward(
         group.tail.append(entry)
     rng = member.host.rng
     schedule = member.host.schedule
-    way = 0 if leader is member else 2 * between(rng, timings.HOP)
+    round_trip = 0 if leader is member else 2 * between(rng, timings.HOP)
     if ordered:
-        leader.in_order(lasts + way, _forwarded, group, member, number, group.term, True, entry)
+        leader.in_order(
+            lasts + round_trip, _forwarded, group, member, number, group.term, True, entry
+        )
     else:
         leader.reading_until = max(leader.reading_until, schedule.now + lasts)
         leader.host.after(
             leader,
-            (lasts or between(rng, _READ)) + way,
+            (lasts or between(rng, _READ)) + round_trip,
             timings.REQUEST_WORK,
             _forwarded,
             group,
@@ -680,26 +711,30 @@ def _forwarded(
     entry: Entry | None,
     held: int = 0,
 ) -> None:
-    """``held`` is for how long the request has waited in a leader that its node could depose."""
+    """Answer request ``number`` of ``member``, which was forwarded to the leader when
+    ``group.term`` was ``term``. While the leader is paused or lacks a needed majority, the request
+    is retried. ``held`` is how many µs it has waited so far in a leader that its node could have
+    made step down."""
     leader = group.leader if group.term == term else None
     reachable: list[Member] = []
-    unknown = "reset" if entry else "error"
+    failure = "reset" if entry else "error"
     if leader is not None:
         leader.use()
-    # A leader that has been replaced does not know it, and holds its requests like any other.
+    # A leader that has been replaced does not know that. So it keeps its requests waiting, as any
+    # leader without a majority does.
     holder = member if leader is None and member.leader and group.leader is not member else leader
     if holder is None:
-        member.answer_later(number, unknown)
+        member.answer_later(number, failure)
     elif (
         leader is None or leader.paused or (ordered and not (reachable := group.has_quorum(leader)))
     ):
         is_watched = holder.host.node_responds() and not (holder.paused or holder.stop_reason)
         held = held + timings.RAFT_RETRY if is_watched else 0
-        if held > RELEASED_WITHIN:
-            what = f"{holder.host.name} leads {holder.start.internal} without a majority"
-            raise Violation("P81", f"{what}, and has held a request for {held // SECOND} s")
-        again = group, member, number, term, ordered, entry, held
-        member.host.schedule.after(timings.RAFT_RETRY, _forwarded, *again)
+        if held > MAX_HOLD:
+            subject = f"{holder.host.name} leads {holder.start.internal} without a majority"
+            raise Violation("P81", f"{subject}, and has held a request for {held // SECOND} s")
+        arguments = group, member, number, term, ordered, entry, held
+        member.host.schedule.after(timings.RAFT_RETRY, _forwarded, *arguments)
     else:
         if entry:
             group.commit(entry, reachable)
@@ -709,7 +744,7 @@ def _forwarded(
             rows = leader.directory.values
             member.answer_later(number, "ok", rows, len(rows))
         else:
-            member.answer_later(number, unknown)
+            member.answer_later(number, failure)
 
 
 def join(groups: Groups, joiner: Member, attempt: int) -> None:
@@ -725,8 +760,8 @@ def join(groups: Groups, joiner: Member, attempt: int) -> None:
             peer.use()
         if peer.paused:
             continue
-        there = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
-        if there and group.admit(joiner):
+        knows_leader = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
+        if knows_leader and group.admit(joiner):
             return
     if attempt == timings.JOIN_ATTEMPTS:
         joiner.end(1, "crashed", "it could not join")

@@ -23,20 +23,19 @@ from sim.rqlite.raft import Group, Groups, forward, join
 from sim.streams import between
 from sim.violation import Violation
 
-# These bounds are precomputed because every read uses them, and can so draw its random time without
-# a call of ``between``.
-_READ_FROM: Final = timings.WEAK_READ[0]
+# Every read draws this latency, so its bounds are precomputed to save a call of ``between``.
+_READ_MIN: Final = timings.WEAK_READ[0]
 _READ_SPAN: Final = timings.WEAK_READ[1] - timings.WEAK_READ[0]
 
 
 def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
-    """Write the directory from which a member first starts. Returns the cause and the detail with
-    which this run ends."""
+    """Write the Raft directory from which a member first starts. Returns the cause and the detail
+    to report in ``ProcessExited``. The cause is ``bootstrapped`` on success."""
     disk = host.disk
-    found = host.disk.directory(start.incarnation)
-    if found is not None and found.pid:
-        raise Violation("one-process", f"{start.internal} is bootstrapped under pid {found.pid}")
-    if found is not None and found.raft and found.marker == start.node_id:
+    existing = host.disk.directory(start.incarnation)
+    if existing is not None and existing.pid:
+        raise Violation("one-process", f"{start.internal} is bootstrapped under pid {existing.pid}")
+    if existing is not None and existing.raft and existing.marker == start.node_id:
         return "bootstrapped", ""
     if not host.has_room(start):
         return "disk", "no space left on device"
@@ -77,12 +76,16 @@ class Rqlited(Member):
         """Whether the process has yet to restore its snapshot. Until then it takes no part in
         Raft."""
         self.hangs = False
+        """Whether a fault makes this start hang, so that the process never listens."""
         self.restores_until = 0
-        """The time until which a slow start makes progress."""
+        """The time until which the fault ``slow: start`` keeps this process restoring its snapshot,
+        or 0 without that fault."""
         self._file_reads: set[int] = set()
-        """The numbers in ``pending`` that stand for reads of the files, and not for requests."""
+        """The keys of ``pending`` that belong to the gateway's direct reads of the files, and not
+        to HTTP requests."""
         self._snapshots = 0
-        self._numbers = 0
+        """The number of snapshots in progress."""
+        self._request_count = 0
         self.has_campaigned = False
         self._ready = ready
         self._on_exit = on_exit
@@ -93,11 +96,13 @@ class Rqlited(Member):
     # Starting.
 
     def _open(self, host: Host) -> Directory:
+        """Open the database's directory and begin the start, or schedule the exit if the start
+        cannot succeed. Returns the directory."""
         start = self.start
-        found = host.disk.directory(start.incarnation)
+        existing = host.disk.directory(start.incarnation)
         if not host.binary:
             self._later(self.end, None, "binary_missing", "no rqlited can be executed")
-        elif start.mode == "restart" and (found is None or not self._may_restart(found)):
+        elif start.mode == "restart" and (existing is None or not self._may_restart(existing)):
             # Without its data, rqlited would bootstrap an empty database that acknowledges writes
             # (P54).
             self._later(self.end, None, "data_missing", "marker or Raft state is not there")
@@ -105,9 +110,9 @@ class Rqlited(Member):
             self._later(self.end, None, "disk", "no space left on device")
         else:
             if (
-                found is not None
-                and not found.pid
-                and (not found.raft or found.marker != start.node_id)
+                existing is not None
+                and not existing.pid
+                and (not existing.raft or existing.marker != start.node_id)
             ):
                 # The directory is left over from a start that never had any data.
                 host.disk.move_to_trash(start.incarnation)
@@ -126,14 +131,14 @@ class Rqlited(Member):
                 directory.marker = start.node_id
             self._begin(host)
             return directory
-        return found or Directory(start.internal, start.incarnation)
+        return existing or Directory(start.internal, start.incarnation)
 
-    def _may_restart(self, found: Directory) -> bool:
-        """Return whether the supervisor allows a restart on this directory, which needs the
-        member's own marker and its Raft state (P54)."""
+    def _may_restart(self, directory: Directory) -> bool:
+        """Return whether the node lets rqlited restart on this directory. The directory must have
+        this member's marker and its Raft state (P54)."""
         start = self.start
-        blank = found.group is None and not start.join and not start.incomplete
-        return found.raft and found.marker == start.node_id and not blank
+        blank = directory.group is None and not start.join and not start.incomplete
+        return directory.raft and directory.marker == start.node_id and not blank
 
     def _begin(self, host: Host) -> None:
         fault = host.take_start_fault(self.start.internal)
@@ -148,9 +153,9 @@ class Rqlited(Member):
             self.after((fault.lasts, fault.lasts), self._bind)
             return
         soonest, latest = timings.PROCESS_UP
-        longer = host.start_lag + (timings.START_WORK if host.full_costs else 0)
+        extra = host.start_lag + (timings.START_WORK if host.full_costs else 0)
         self.flush(timings.START_FLUSHES)
-        self.work((soonest + longer, latest + longer), self.after_flushes, self._bind)
+        self.work((soonest + extra, latest + extra), self.after_flushes, self._bind)
 
     def _bind(self) -> None:
         self.restoring = False
@@ -177,14 +182,15 @@ class Rqlited(Member):
             self.log_leader("")
 
     def timeout_now(self, *, transfer: bool = False) -> None:
-        """Handle Raft's ``TimeoutNow``. A member that is already a candidate ignores it.
-        ``transfer`` is true if the leader's node has declared itself unhealthy, or hands over, so
-        that even a stable leader may be deposed."""
+        """Handle Raft's ``TimeoutNow`` by starting an election, unless this member is a candidate
+        already. Without ``transfer``, it is a violation if that would depose a stable leader.
+        ``transfer`` is true if the leader's node is unhealthy, for example, or hands its leadership
+        over."""
         if self.group is None or not self.listening or self.candidate:
             return
         if self.replicated:
             if not transfer:
-                self.group.check_call(self)
+                self.group.check_timeout_now(self)
             self.group.adopt_term(self, self.group.term_of(self) + 1)
             self.group.voted_in[self.start.node_id] = self.group.term_of(self)
             self.candidate = True
@@ -208,6 +214,7 @@ class Rqlited(Member):
             self.work(timings.REPLAY, self._replay_done)
 
     def _elected(self) -> None:
+        """Become the leader of a group in which this process is the only member."""
         if self.leader or self.replicated:
             return
         self.log_leader(self.start.node_id)
@@ -223,9 +230,9 @@ class Rqlited(Member):
 
     def _replay_done(self) -> None:
         self.replayed = True
-        self.after(timings.READY_POLL, self._seen_ready)
+        self.after(timings.READY_POLL, self._poll_readiness)
 
-    def _seen_ready(self) -> None:
+    def _poll_readiness(self) -> None:
         if not self.listening or self.stop_reason:
             return
         if self.replicated:
@@ -240,7 +247,7 @@ class Rqlited(Member):
         if outcome == "ok" and not self.stop_reason:
             self._ready(self)
         elif self.listening:
-            self.after(timings.JOIN_SLOWLY, self._seen_ready)
+            self.after(timings.JOIN_SLOWLY, self._poll_readiness)
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -270,7 +277,7 @@ class Rqlited(Member):
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        number = self._numbers = self._numbers + 1
+        number = self._request_count = self._request_count + 1
         self.pending[number] = (reply, context)
         if self.replicated:
             self._forward(number, strong, lasts, None)
@@ -292,13 +299,13 @@ class Rqlited(Member):
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        number = self._numbers = self._numbers + 1
+        number = self._request_count = self._request_count + 1
         self.pending[number] = (reply, context)
         self._file_reads.add(number)
         self._read_here(number, lasts)
 
     def _read_here(self, number: int, lasts: int) -> None:
-        delay = lasts or _READ_FROM + int(self._random() * _READ_SPAN)
+        delay = lasts or _READ_MIN + int(self._random() * _READ_SPAN)
         self.reading_until = max(self.reading_until, self._schedule.now + lasts)
         self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
 
@@ -307,7 +314,7 @@ class Rqlited(Member):
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        number = self._numbers = self._numbers + 1
+        number = self._request_count = self._request_count + 1
         self.pending[number] = (reply, context)
         if self.replicated:
             self._forward(number, True, 0, entry)
@@ -319,12 +326,12 @@ class Rqlited(Member):
         self.in_order(0, self._write_done, number)
 
     def status(self, reply: Reply, context: object) -> None:
-        """Read what the process knows about itself: counters, configuration, applied index. This
-        needs no leader."""
+        """Request the process's own status, which needs no leader. ``reply`` is called with
+        ``context`` and the outcome, but without rows."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        number = self._numbers = self._numbers + 1
+        number = self._request_count = self._request_count + 1
         self.pending[number] = (reply, context)
         self.use()
         self.work(timings.WEAK_READ, self._answer, number, "ok", NO_ROWS, 0)
@@ -391,21 +398,22 @@ class Rqlited(Member):
         self._snapshots += 1
         self.work((took, took), self._snapshot_done, taken)
 
-    def _snapshot_done(self, taken: Callable[[bool, int], None]) -> None:
+    def _snapshot_done(self, on_done: Callable[[bool, int], None]) -> None:
         directory = self.directory
         self._snapshots -= 1
         if self.host.disk.full or self.reading_until > self.host.schedule.now:
             directory.moved = len(directory.values)
-            taken(False, self.applied)
+            on_done(False, self.applied)
             return
         self.host.disk.take_snapshot(directory, self.applied)
-        taken(True, self.applied)
+        on_done(True, self.applied)
 
     # Pauses by the node (:class:`protocol.effects.Pause`).
 
     def is_needed(self) -> bool:
-        """Return whether a request is under way or has just been, or a leader sends to this
-        process."""
+        """Return whether the process is in use, and so must not be paused. It is while it has a
+        request or a snapshot in progress, for ``LINGER`` after its last use, and while a leader
+        sends it heartbeats."""
         if self._schedule.now < self.used_at + timings.LINGER or self._snapshots:
             return True
         if self.pending.keys() - self._file_reads:
@@ -413,7 +421,8 @@ class Rqlited(Member):
         return self.group is not None and self.group.replicates_to(self)
 
     def rest(self, *, stops: bool) -> None:
-        """Begin a pause, unless the process is in use again."""
+        """Execute the engine's ``Pause``, unless the process is in use again. The process then uses
+        no CPU time while idle. With ``stops`` it also gets SIGSTOP."""
         if not self.unused:
             return
         if self.host.cpu is not None:
@@ -422,7 +431,7 @@ class Rqlited(Member):
             self.stopped = self.paused = True
 
     def proceed(self) -> None:
-        """End a pause, if there is one."""
+        """End the pause that :meth:`rest` has begun, if any, as SIGCONT from the node does."""
         if self.host.cpu is not None:
             self.host.cpu.started(self)
         if self.stopped:
@@ -459,14 +468,15 @@ class Rqlited(Member):
             self.end(-9, cause, "signal 9")
 
     def pause(self) -> None:
-        """Freeze the process, as a fault."""
+        """Freeze the process for the fault ``pause: rqlited``, until :meth:`resume` is called."""
         self.frozen = True
         self.paused = True
         if self.group is not None:
             self.group.disturbed()
 
     def resume(self) -> None:
-        """End that fault. A process that its node has stopped stays so."""
+        """End the freeze that :meth:`pause` has begun. If the node has also stopped the process, it
+        stays stopped."""
         self.frozen = False
         self._continue()
 

@@ -23,8 +23,8 @@ from sim.world.world import World
 
 @frozen
 class Finding:
-    """One expectation and its result. ``text`` describes the expectation, and ``found`` describes
-    what was observed. ``found`` may be empty."""
+    """The result of one expectation. ``text`` describes the expectation, ``held`` is whether it was
+    met, and ``found`` describes what was observed, or is empty."""
 
     text: str
     held: bool
@@ -44,6 +44,8 @@ class Expectations:
     world: World
     scenario: Scenario
     _early: dict[int, Finding]
+    """The findings of the expectations that were checked at their own time, by their position in
+    the scenario."""
 
     @classmethod
     def of(cls, world: World, scenario: Scenario) -> Expectations:
@@ -84,12 +86,12 @@ class Expectations:
     def _histories(self, expect: Expect) -> list[Answers]:
         numbered = {f"{expect.database}{number}" for number in range(expect.among)}
         names = numbered or {expect.database}
-        found = {
+        histories_by_id = {
             id(client.history): client.history
             for (node, database), client in self.world.clients.items()
             if expect.node in ("", node) and (database in names or not expect.database)
         }
-        return list(found.values())
+        return list(histories_by_id.values())
 
     def _decisions(self, expect: Expect, event: str) -> list[StoryLine]:
         internal = internal_of(expect.database)
@@ -105,14 +107,16 @@ class Expectations:
 
     # These methods name the subject and the time of an expectation in its text.
 
-    def _whose(self, expect: Expect) -> str:
-        """Return, for example, " of myapp/users on n1"."""
+    def _subject(self, expect: Expect) -> str:
+        """Return the words that name an expectation's database and node in its text, such as " of
+        myapp/users on n1"."""
         database = f" of {expect.database}" if expect.database else ""
         return database + (f" on {expect.node}" if expect.node else "")
 
-    def _sent(self, expect: Expect) -> str:
-        """Return where queries were sent. All clients of a database share one history, so a node
-        only selects databases."""
+    def _destination(self, expect: Expect) -> str:
+        """Return the words that say to which databases an expectation's queries were sent, such as
+        " to myapp/users". A node only selects databases, because all clients of a database share
+        one history."""
         if expect.among:
             return f" to {expect.database}0…{expect.among - 1}"
         if expect.database:
@@ -120,7 +124,7 @@ class Expectations:
         return f" to the databases that clients of {expect.node} use" if expect.node else ""
 
     def _queries_were(self, expect: Expect) -> str:
-        return _were(expect.times, "query", "queries", self._sent(expect))
+        return _were(expect.times, "query", "queries", self._destination(expect))
 
     def _at(self, expect: Expect) -> str:
         return " at the end" if expect.at is None else f" at {duration(expect.at)}"
@@ -133,11 +137,11 @@ class Expectations:
 
     def state(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
-        found = sorted({machine.state_of_name(internal) for machine in self._machines(expect)})
-        if len(found) > 1 and expect.text != "absent":
+        states = sorted({machine.state_of_name(internal) for machine in self._machines(expect)})
+        if len(states) > 1 and expect.text != "absent":
             # A node that is not a member has no state for the database, so ignore it.
-            found = [state for state in found if state != "absent"]
-        held = found == [expect.text]
+            states = [state for state in states if state != "absent"]
+        held = states == [expect.text]
         nodes = f"node {expect.node}" if expect.node else "every node"
         if expect.text == "down":
             text = f"{nodes} was down"
@@ -147,8 +151,8 @@ class Expectations:
             text = f"no node had a replica of {expect.database}"
         else:
             replicas = "the replica" if expect.node else "every replica"
-            text = f"{replicas}{self._whose(expect)} was {expect.text}"
-        return Finding(text + self._at(expect), held, "" if held else f"found: {', '.join(found)}")
+            text = f"{replicas}{self._subject(expect)} was {expect.text}"
+        return Finding(text + self._at(expect), held, "" if held else f"found: {', '.join(states)}")
 
     def seen(self, expect: Expect) -> Finding:
         count = len(self._decisions(expect, expect.text))
@@ -158,14 +162,14 @@ class Expectations:
             held = held and count <= expect.at_most
             times += f" at most {_times(expect.at_most)}"
         return Finding(
-            f"“{expect.text}”{self._whose(expect)} was decided{times}{self._when(expect)}",
+            f"“{expect.text}”{self._subject(expect)} was decided{times}{self._when(expect)}",
             held,
             "" if held else _times(count),
         )
 
     def never(self, expect: Expect) -> Finding:
         decisions = self._decisions(expect, expect.text)
-        text = f"“{expect.text}”{self._whose(expect)} was never decided{self._when(expect)}"
+        text = f"“{expect.text}”{self._subject(expect)} was never decided{self._when(expect)}"
         return Finding(
             text,
             not decisions,
@@ -175,7 +179,7 @@ class Expectations:
     def acknowledged(self, expect: Expect) -> Finding:
         count = sum(history.acknowledged for history in self._histories(expect))
         # Only the count is checked here. The client history checks that every write is still there.
-        writes_were = _were(expect.times, "write", "writes", self._sent(expect))
+        writes_were = _were(expect.times, "write", "writes", self._destination(expect))
         text = f"at least {writes_were} acknowledged, and none of them was lost"
         return Finding(text, count >= (expect.times or 0), f"found: {count}")
 
@@ -194,7 +198,7 @@ class Expectations:
             limits += f", of those sent{period}"
         if expect.times == -1:
             return Finding(
-                f"every query{self._sent(expect)} was answered{limits}",
+                f"every query{self._destination(expect)} was answered{limits}",
                 answered == attempted > 0,
                 f"{answered} of {attempted}",
             )
@@ -215,7 +219,7 @@ class Expectations:
             return Finding(text, held, f"found: {count}, the slowest in {slowest / 1000:.1f} ms")
         if expect.times == 0:
             return Finding(
-                f"no query{self._sent(expect)} was answered from a sealed copy",
+                f"no query{self._destination(expect)} was answered from a sealed copy",
                 not count,
                 f"found: {count}",
             )
@@ -239,14 +243,15 @@ class Expectations:
         )
         held = any(expect.text in detail for detail in details)
         return Finding(
-            f"a query{self._sent(expect)} got the error “{expect.text}”",
+            f"a query{self._destination(expect)} got the error “{expect.text}”",
             held,
             "" if held else f"errors: {details}",
         )
 
     def slowest(self, expect: Expect) -> Finding:
         slowest = max((history.slowest for history in self._histories(expect)), default=0)
-        text = f"no answered query{self._sent(expect)} took longer than {duration(expect.within)}"
+        limit = duration(expect.within)
+        text = f"no answered query{self._destination(expect)} took longer than {limit}"
         return Finding(text, slowest <= expect.within, f"the slowest {slowest / 1000:.1f} ms")
 
     def max_wait(self, expect: Expect) -> Finding:
@@ -256,7 +261,7 @@ class Expectations:
             + [ended - query.begun for history in histories for ended, query in history.failed],
             default=0,
         )
-        text = f"no query{self._sent(expect)} waited longer than {duration(expect.within)}"
+        text = f"no query{self._destination(expect)} waited longer than {duration(expect.within)}"
         return Finding(text, longest <= expect.within, f"the longest {longest / 1000:.1f} ms")
 
     def paused(self, expect: Expect) -> Finding:
@@ -267,7 +272,7 @@ class Expectations:
             for process in machine.processes.values()
         )
         held = count == expect.times
-        were = _were(expect.times, "leader", "leaders", self._whose(expect))
+        were = _were(expect.times, "leader", "leaders", self._subject(expect))
         return Finding(f"{were} paused{self._at(expect)}", held, "" if held else f"found: {count}")
 
     def processes(self, expect: Expect) -> Finding:
@@ -278,7 +283,7 @@ class Expectations:
             for process in machine.processes.values()
         )
         held = count == expect.times
-        were = _were(expect.times, "rqlited process", "rqlited processes", self._whose(expect))
+        were = _were(expect.times, "rqlited process", "rqlited processes", self._subject(expect))
         return Finding(
             f"{were} running{self._at(expect)}",
             held,
@@ -307,17 +312,17 @@ class Expectations:
             for machine in self.world.machines.values()
             if machine.node is not None
         ]
-        known = {
+        incarnations = {
             incarnation
             for engine in engines
             for incarnation in engine.state.by_name.get(internal, ())
         }
         count = sum(
-            any(machine.disk.has_files(incarnation) for incarnation in known)
+            any(machine.disk.has_files(incarnation) for incarnation in incarnations)
             for machine in machines
         )
         disks = "1 disk" if expect.times == 1 else f"{expect.times or 'no'} disks"
-        text = f"{disks} had files{self._whose(expect)}{self._at(expect)}"
+        text = f"{disks} had files{self._subject(expect)}{self._at(expect)}"
         return Finding(
             text, count == expect.times, "" if count == expect.times else f"found: {count}"
         )
@@ -331,12 +336,12 @@ class Expectations:
             if internal in ("", name)
         )
         held = count == expect.times
-        text = f"rqlited{self._whose(expect)} was started {_times(expect.times)}"
+        text = f"rqlited{self._subject(expect)} was started {_times(expect.times)}"
         return Finding(text, held, "" if held else _times(count))
 
     def between(self, expect: Expect) -> Finding:
         text = (
-            f"“{expect.other}”{self._whose(expect)} followed “{expect.text}” within "
+            f"“{expect.other}”{self._subject(expect)} followed “{expect.text}” within "
             f"{duration(expect.within)}"
         )
         first = self._decisions(expect, expect.text)
@@ -360,14 +365,16 @@ class Expectations:
             machine.name: [worker.keys.get(digest, False) for worker in machine.accepting]
             for machine in machines
         }
-        other = [
+        wrong_nodes = [
             name
             for name, answers in accepted.items()
             if not answers or any(answer != wanted for answer in answers)
         ]
         verb = "accepted" if wanted else "rejected"
-        text = f"every worker{self._whose(expect)} {verb} the key {expect.text}{self._at(expect)}"
-        return Finding(text, not other, f"not those of {', '.join(other)}" if other else "")
+        text = f"every worker{self._subject(expect)} {verb} the key {expect.text}{self._at(expect)}"
+        return Finding(
+            text, not wrong_nodes, f"not those of {', '.join(wrong_nodes)}" if wrong_nodes else ""
+        )
 
 
 def _is_in_period(expect: Expect, time: int) -> bool:
@@ -379,7 +386,8 @@ def _times(count: int | None) -> str:
 
 
 def _were(count: int | None, singular: str, plural: str, which: str) -> str:
-    """Return the beginning of a sentence, such as "2 queries to myapp/users were"."""
+    """Return the beginning of a sentence with the right number and verb, such as "2 queries to
+    myapp/users were". ``which`` is the text that follows the noun."""
     if count in (0, 1):
         return f"{count or 'no'} {singular}{which} was"
     return f"{count} {plural}{which} were"

@@ -49,9 +49,11 @@ from sim.world.node import NodeProcess
 from sim.world.world import World
 
 STOP_POLL: Final = 50 * MILLISECOND
-"""The interval at which a stopping node checks whether its engine lets it exit."""
+"""The interval, in µs, at which a node that has got SIGTERM checks whether its engine lets it
+exit."""
 NO_TARGET: Final = "no target"
-"""The reason shown for a fault that found no target."""
+"""The reason that the output shows for a fault which had nothing to act on, such as a kill without
+a running process. Such a fault does not count as fired."""
 
 
 def internal_of(database: str) -> str:
@@ -65,24 +67,28 @@ def key_of(label: str) -> tuple[str, bytes]:
     return digest.hex()[:8], digest
 
 
-def _up(machine: Machine) -> NodeProcess | None:
+def _booted_node(machine: Machine) -> NodeProcess | None:
     """Return the machine's node if it is running and has booted, so that it accepts commands."""
     node = machine.node
     return node if node is not None and node.alive and node.booted else None
 
 
-def _signal(machine: Machine, name: str) -> str:
-    """Return the reason to show for a signal to the machine's node: the signal's name, or
-    ``NO_TARGET`` if the node is not running."""
+def _signal_reason(machine: Machine, name: str) -> str:
+    """Return the reason to show in the output for a signal to the machine's node: the signal's
+    ``name``, or ``NO_TARGET`` if the node is not running."""
     return name if machine.node is not None and machine.node.alive else NO_TARGET
 
 
 def _last_record(machine: Machine, database: str) -> Record | None:
-    """Return the database's record as the machine's last node process knew it, even if that process
-    has ended."""
+    """Return the record of the database ``app/name`` that the machine's newest node process has,
+    even if that process has ended. Returns None if it has no such record."""
     engine = machine.node.engine if machine.node is not None else None
-    known = engine.incarnation(*database.split("/", 1)) if engine is not None else None
-    return engine.state.records[known] if engine is not None and known is not None else None
+    incarnation = engine.incarnation(*database.split("/", 1)) if engine is not None else None
+    return (
+        engine.state.records[incarnation]
+        if engine is not None and incarnation is not None
+        else None
+    )
 
 
 class Faults:
@@ -94,13 +100,15 @@ class Faults:
         self._ends: dict[tuple[str, str], int] = {}
         """Maps a machine's name and a verb to the time at which the last such fault ends."""
         self._commands = 0
+        """The number of operator commands so far. The n-th command has the request id -n."""
         self._faults = faults
         self._fired: set[Fault] = set()
         self._armed: list[tuple[Fault, Callable[[], bool]]] = []
-        """The faults that wait for a start, a statement or a put. Each comes with a function that
-        returns whether the fault has hit one."""
+        """The faults that take effect only at a later start, statement or put. Each comes with a
+        function that returns whether that has happened."""
         self._added: Counter[str] = Counter()
-        """The sum of the ``times`` that were added to each counter of failures."""
+        """The name of each counter of pending failures → how many failures all faults together have
+        added to it."""
         for fault in faults:
             name = fault.node or next(iter(world.machines))
             for machine in world.machines.values() if name == ALL else (world.machines[name],):
@@ -126,6 +134,7 @@ class Faults:
             INJECTORS[fault.verb](self, machine, fault)
 
     def _note(self, machine: Machine, fault: Fault, event: str, because: str = "") -> None:
+        """Add a fault to the story, and count it as fired unless ``because`` is ``NO_TARGET``."""
         self._world.note(machine.name, internal_of(fault.database), event, because)
         if because != NO_TARGET:
             self._fire(fault)
@@ -136,6 +145,8 @@ class Faults:
             self._world.paths[paths.fault(fault.verb, fault.target)] += 1
 
     def _arm(self, machine: Machine, fault: Fault, event: str, hit: Callable[[], bool]) -> None:
+        """Add a fault to the story that takes effect only later. It counts as fired if ``hit``
+        returns true when the scenario ends."""
         self._world.note(machine.name, internal_of(fault.database), event)
         self._armed.append((fault, hit))
 
@@ -150,6 +161,7 @@ class Faults:
         self._arm(machine, fault, event, lambda: self._added[counter] - left() > earlier)
 
     def _disarm(self) -> None:
+        """Count those armed faults as fired that have taken effect, and forget all armed faults."""
         for fault, hit in self._armed:
             if hit():
                 self._fire(fault)
@@ -164,8 +176,8 @@ class Faults:
     def _after(self, delay: int, call: Callable[[], object]) -> None:
         self._world.schedule.after(delay, call)
 
-    def _until(self, machine: Machine, fault: Fault, over: Callable[[], object]) -> None:
-        """Call ``over`` when the fault ends. If several faults with the same verb overlap on one
+    def _until(self, machine: Machine, fault: Fault, on_end: Callable[[], object]) -> None:
+        """Call ``on_end`` when the fault ends. If several faults with the same verb overlap on one
         machine, they all end with the one that ends last."""
         kind = (machine.name, fault.verb)
         now = self._world.schedule.now
@@ -173,7 +185,7 @@ class Faults:
 
         def then() -> None:
             if self._world.schedule.now >= self._ends[kind]:
-                over()
+                on_end()
 
         self._after(fault.lasts, then)
 
@@ -228,9 +240,9 @@ class Faults:
 
     def kill(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "node":
-            self._note(machine, fault, "the node is killed", _signal(machine, "SIGKILL"))
+            self._note(machine, fault, "the node is killed", _signal_reason(machine, "SIGKILL"))
             machine.kill_node()
-            self._come_back(machine, fault)
+            self._restart_later(machine, fault)
         elif fault.target == "worker":
             worker = next(iter(machine.workers.values()), None)
             self._note(machine, fault, "a worker is killed", "SIGKILL" if worker else NO_TARGET)
@@ -242,7 +254,8 @@ class Faults:
             if rqlited is not None:
                 rqlited.kill("crashed")
 
-    def _come_back(self, machine: Machine, fault: Fault) -> None:
+    def _restart_later(self, machine: Machine, fault: Fault) -> None:
+        """Start the machine's node again after the time ``fault.back``, unless that is None."""
         if fault.back is not None:
             self._after(fault.back, lambda: self._start_again(machine))
 
@@ -254,7 +267,7 @@ class Faults:
     def pause(self, machine: Machine, fault: Fault) -> None:
         event = f"{fault.target} stops for {duration(fault.lasts)}"
         if fault.target == "node":
-            self._note(machine, fault, event, _signal(machine, "SIGSTOP"))
+            self._note(machine, fault, event, _signal_reason(machine, "SIGSTOP"))
             machine.pause_node()
             self._after(fault.lasts, machine.resume_node)
             return
@@ -276,19 +289,21 @@ class Faults:
     def crash(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "the machine loses power")
         machine.crash()
-        self._come_back(machine, fault)
+        self._restart_later(machine, fault)
 
     def wipe(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "store":
             self._note(machine, fault, "the machine loses power and the store of its node")
             machine.roll_back(evolve(machine.disk.backup(), rows={}), whole=False)
-            self._come_back(machine, fault)
+            self._restart_later(machine, fault)
             return
         whole = fault.target == "disk"
-        then = "an empty disk takes its place" if whole else "only the store of its node is left"
-        self._note(machine, fault, "the machine loses power and its disk", then)
+        consequence = (
+            "an empty disk takes its place" if whole else "only the store of its node is left"
+        )
+        self._note(machine, fault, "the machine loses power and its disk", consequence)
         machine.wipe(whole)
-        self._come_back(machine, fault)
+        self._restart_later(machine, fault)
 
     def backup(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "its disk is backed up")
@@ -296,25 +311,26 @@ class Faults:
 
     def rollback(self, machine: Machine, fault: Fault) -> None:
         whole = fault.target == "disk"
-        what = f"its {fault.target} is restored from the backup"
+        consequence = f"its {fault.target} is restored from the backup"
         if fault.target == "databases":
-            what = "its databases are restored from the backup"
+            consequence = "its databases are restored from the backup"
         event = "the machine loses power and is rolled back"
-        self._note(machine, fault, event, NO_TARGET if machine.backup is None else what)
+        self._note(machine, fault, event, NO_TARGET if machine.backup is None else consequence)
         if machine.backup is None:
             return
         if fault.target == "databases":
             machine.roll_back(evolve(machine.backup, rows=machine.disk.rows), whole=True)
         else:
             machine.roll_back(machine.backup, whole)
-        self._come_back(machine, fault)
+        self._restart_later(machine, fault)
 
     def damage(self, machine: Machine, fault: Fault) -> None:
         closed = [directory for directory in machine.disk.directories.values() if not directory.pid]
         event = "somebody overwrites the files of its hibernating databases"
         self._note(machine, fault, event, "" if closed else NO_TARGET)
         for directory in closed:
-            directory.opens, directory.torn = directory.opens + 1, True
+            directory.opens += 1
+            directory.torn = True
 
     def clone(self, machine: Machine, fault: Fault) -> None:
         self._note(
@@ -324,7 +340,7 @@ class Faults:
             f"it comes back with a copy of {fault.source}'s store",
         )
         machine.roll_back(self._world.machines[fault.source].disk.backup(), whole=False)
-        self._come_back(machine, fault)
+        self._restart_later(machine, fault)
 
     def start(self, machine: Machine, fault: Fault) -> None:
         if machine.node is not None and machine.node.engine.state.stopping:
@@ -335,7 +351,7 @@ class Faults:
         machine.start_node()
 
     def stop(self, machine: Machine, fault: Fault) -> None:
-        self._note(machine, fault, "the node is stopped", _signal(machine, "SIGTERM"))
+        self._note(machine, fault, "the node is stopped", _signal_reason(machine, "SIGTERM"))
         node = machine.node
         back_at = self._world.schedule.now + (fault.back or 0)
 
@@ -358,8 +374,9 @@ class Faults:
         self._note(machine, fault, f"the {fault.target} release is installed")
         machine.stop_node()
         config = releases.installed(machine.settings.config, fault.target)
-        machine.settings, machine.halted = evolve(machine.settings, config=config), False
-        self._come_back(machine, fault)
+        machine.settings = evolve(machine.settings, config=config)
+        machine.halted = False
+        self._restart_later(machine, fault)
 
     def finalize(self, machine: Machine, fault: Fault) -> None:
         self._command(machine, fault, "finalizes the upgrade", FinalizeUpgrade)
@@ -380,11 +397,11 @@ class Faults:
             ("slow", "start"): ("slow", f"its next {fault.times} starts will restore for long"),
         }
         kind, event = kinds[fault.verb, fault.target]
-        waiting = StartFault(kind, internal_of(fault.database) or None, fault.cause, fault.lasts)
-        machine.host.start_faults += [waiting] * fault.times
+        pending = StartFault(kind, internal_of(fault.database) or None, fault.cause, fault.lasts)
+        machine.host.start_faults += [pending] * fault.times
 
         def hit() -> bool:
-            return sum(other is waiting for other in machine.host.start_faults) < fault.times
+            return sum(other is pending for other in machine.host.start_faults) < fault.times
 
         self._arm(machine, fault, event, hit)
 
@@ -405,10 +422,10 @@ class Faults:
         )
         machine.disk.slowness = fault.factor
 
-        def over() -> None:
+        def end() -> None:
             machine.disk.slowness = 1
 
-        self._until(machine, fault, over)
+        self._until(machine, fault, end)
 
     def fill(self, machine: Machine, fault: Fault) -> None:
         state = "full" if fault.target == "disk" else "below its reserve"
@@ -417,23 +434,23 @@ class Faults:
         machine.disk.short |= fault.target == "reserve"
         self._after(int(machine.streams["node"].random() * timings.BOUNDS_POLL), machine.check_disk)
 
-        def over() -> None:
+        def end() -> None:
             machine.disk.full = machine.disk.short = False
             machine.check_disk()
             self._start_again(machine)
 
-        self._until(machine, fault, over)
+        self._until(machine, fault, end)
 
     def remove(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, f"rqlited cannot be executed for {duration(fault.lasts)}")
         machine.host.binary = False
         self._after(timings.HEALTH_POLL, machine.check_rqlited)
 
-        def over() -> None:
+        def end() -> None:
             machine.host.binary = True
             self._after(timings.HEALTH_POLL, machine.check_rqlited)
 
-        self._until(machine, fault, over)
+        self._until(machine, fault, end)
 
     def firewall(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "gateway":
@@ -458,7 +475,7 @@ class Faults:
     def readdress(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "the machine loses power", "it comes back at another address")
         machine.readdress(port=fault.target == "port")
-        self._come_back(machine, fault)
+        self._restart_later(machine, fault)
 
     def bucket(self, machine: Machine, fault: Fault) -> None:
         bucket = self._world.bucket
@@ -476,51 +493,53 @@ class Faults:
             bucket.down |= fault.target == "down"
             bucket.slowness = fault.factor if fault.target == "slow" else bucket.slowness
 
-            def over() -> None:
+            def end() -> None:
                 bucket.down = False
                 bucket.slowness = 1
 
-            self._until(first, fault, over)
+            self._until(first, fault, end)
 
     def _links(self, machine: Machine, fault: Fault) -> tuple[list[Link], str]:
+        """Return the links that a ``partition`` or a ``hold`` affects, and the words that describe
+        them in the story."""
         side = fault.side or (machine.name,)
         where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
         others = (fault.source,) if fault.source else self._world.machines
-        whose = f"{where} {', '.join(side)}"
+        scope = f"{where} {', '.join(side)}"
         if fault.source:
-            whose += f" (only with {fault.source})"
-        return links(side, others, fault.target), whose
+            scope += f" (only with {fault.source})"
+        return links(side, others, fault.target), scope
 
     def partition(self, machine: Machine, fault: Fault) -> None:
-        cut, whose = self._links(machine, fault)
-        self._note(machine, fault, f"nothing passes {whose} for {duration(fault.lasts)}")
+        cut, scope = self._links(machine, fault)
+        self._note(machine, fault, f"nothing passes {scope} for {duration(fault.lasts)}")
         self._world.network.cut(cut)
         self._after(
             fault.lasts, lambda: None if self._healed else self._world.network.reconnect(cut)
         )
 
     def hold(self, machine: Machine, fault: Fault) -> None:
-        held, whose = self._links(machine, fault)
-        self._note(machine, fault, f"what is sent {whose} is kept for {duration(fault.lasts)}")
+        held, scope = self._links(machine, fault)
+        self._note(machine, fault, f"what is sent {scope} is kept for {duration(fault.lasts)}")
         self._world.network.hold(held)
         self._after(
             fault.lasts, lambda: None if self._healed else self._world.network.release(held)
         )
 
     def disturb(self, machine: Machine, fault: Fault) -> None:
-        lost = (
+        description = (
             f"loses {fault.loss:.0%}, duplicates {fault.twice:.0%}, delays up to "
             f"{duration(fault.slowest)}"
         )
-        self._note(machine, fault, f"the network {lost} for {duration(fault.lasts)}")
+        self._note(machine, fault, f"the network {description} for {duration(fault.lasts)}")
         network = self._world.network
         network.conditions = conditions = Conditions(fault.loss, fault.twice, fault.slowest)
 
-        def over() -> None:
+        def end() -> None:
             if network.conditions is conditions:
                 network.conditions = NORMAL
 
-        self._after(fault.lasts, over)
+        self._after(fault.lasts, end)
 
     def repeat(self, machine: Machine, fault: Fault) -> None:
         last = machine.remembered.get(fault.target) if machine.remembered else None
@@ -532,12 +551,15 @@ class Faults:
             cast("Any", machine.node).feed(kind, *fields)
 
     def _command(
-        self, machine: Machine, fault: Fault, wants: str, kind: type, *fields: object
+        self, machine: Machine, fault: Fault, description: str, kind: type, *fields: object
     ) -> None:
-        """Give an operator's command to the machine's node, if the node is up. The input is of type
-        ``kind``, and ``wants`` describes the command in the story."""
-        node = _up(machine)
-        self._note(machine, fault, f"an operator {wants}", "" if node is not None else NO_TARGET)
+        """Give an operator's command to the machine's node, if the node is up. The command is an
+        input of the class ``kind`` with these ``fields``. ``description`` follows "an operator" in
+        the story."""
+        node = _booted_node(machine)
+        self._note(
+            machine, fault, f"an operator {description}", "" if node is not None else NO_TARGET
+        )
         if node is not None:
             self._commands += 1
             node.feed(kind, -self._commands, *fields)
@@ -548,48 +570,58 @@ class Faults:
     def decommission(self, machine: Machine, fault: Fault) -> None:
         begin = fault.verb == "decommission"
         peer = fault.source or machine.name
-        wants = f"decommissions {peer}" if begin else f"recommissions {peer}"
-        self._command(machine, fault, wants, Decommission, peer, begin)
+        description = f"decommissions {peer}" if begin else f"recommissions {peer}"
+        self._command(machine, fault, description, Decommission, peer, begin)
 
     def resize(self, machine: Machine, fault: Fault) -> None:
-        node = _up(machine)
-        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
-        if known is None:
+        node = _booted_node(machine)
+        incarnation = (
+            node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        )
+        if incarnation is None:
             self._note(machine, fault, "an operator wants to resize it", NO_TARGET)
             return
-        wants = f"wants {fault.replicas} replicas of it"
-        # Mark the size as inherited, so that scenarios can also cover the sizes that only earlier
-        # versions offered.
+        description = f"wants {fault.replicas} replicas of it"
+        # Mark the number of replicas as inherited, so that scenarios can also use the numbers that
+        # only earlier versions offered.
         inherited = True
-        self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas, inherited)
+        self._command(
+            machine, fault, description, SetPreference, incarnation, -1, fault.replicas, inherited
+        )
 
     def drop(self, machine: Machine, fault: Fault) -> None:
         """Drop this node's quarantined replica of the name if there is one, or else the database
         that has the name."""
-        node = _up(machine)
+        node = _booted_node(machine)
         world = self._world
-        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        incarnation = (
+            node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        )
         for view in node.engine.view() if node is not None else ():
             if (view.state, f"{view.app}/{view.name}") == ("quarantined", fault.database):
-                known = view.incarnation
-        if known is None:
+                incarnation = view.incarnation
+        if incarnation is None:
             self._note(machine, fault, "an operator wants to drop it", NO_TARGET)
             return
         history = world.histories.get((machine.settings.config.cluster, fault.database))
         if history is not None:
-            history.dropping(known)
+            history.dropping(incarnation)
             world.on_command_done[-self._commands - 1] = lambda done: history.dropped(
-                known, world.schedule.now, done
+                incarnation, world.schedule.now, done
             )
-        self._command(machine, fault, "drops it", DropDatabase, known)
+        self._command(machine, fault, "drops it", DropDatabase, incarnation)
 
     def _record(self, machine: Machine, fault: Fault) -> Record | None:
-        node = _up(machine)
-        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
-        if node is None or known is None:
+        """Return the record of the fault's database on this machine's node. If the node is down or
+        does not know the database, note that the fault had no target, and return None."""
+        node = _booted_node(machine)
+        incarnation = (
+            node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        )
+        if node is None or incarnation is None:
             self._note(machine, fault, f"an operator wants to {fault.verb} it", NO_TARGET)
             return None
-        return node.engine.state.records[known]
+        return node.engine.state.records[incarnation]
 
     def restore(self, machine: Machine, fault: Fault) -> None:
         """Restore the database to the position before its last ``times`` entries with rows, or undo
@@ -613,8 +645,8 @@ class Faults:
             machine, incarnation, key, Origin(incarnation, position)
         )
         world.on_command_done[-self._commands - 1] = responded
-        wants = f"restores it to {origin.position}"
-        self._command(machine, fault, wants, Restore, incarnation, origin, key)
+        description = f"restores it to {origin.position}"
+        self._command(machine, fault, description, Restore, incarnation, origin, key)
 
     def recover(self, machine: Machine, fault: Fault) -> None:
         if (record := self._record(machine, fault)) is not None:
@@ -624,9 +656,9 @@ class Faults:
             self._command(machine, fault, "recovers it", Recover, record.incarnation, key, saved)
 
     def fork(self, machine: Machine, fault: Fault) -> None:
-        """Note the position that ``database`` has now, and fork from that position ``lasts`` later.
-        A fork from the bucket takes its source from the first cluster, whose nodes may all be
-        lost."""
+        """Note the position that ``fault.database`` has now, and fork the database from that
+        position after ``fault.lasts``. A fork from the bucket uses the history of the first
+        cluster, whose nodes may all be lost."""
         world = self._world
         evicted = fault.target == "bucket"
         home = next(iter(world.machines.values())) if evicted else machine
@@ -648,12 +680,12 @@ class Faults:
             if self._healed:
                 return
             world.client(machine, app, name)
-            if _up(machine) is not None:
+            if _booted_node(machine) is not None:
                 done = world.checks.forking(machine, internal_of(fault.into), origin)
                 world.on_command_done[-self._commands - 1] = done
-            wants = f"forks it at {origin.position} into {fault.into}"
+            description = f"forks it at {origin.position} into {fault.into}"
             self._command(
-                machine, fault, wants, CreateFrom, app, name, origin, sources, 0, 0, evicted
+                machine, fault, description, CreateFrom, app, name, origin, sources, 0, 0, evicted
             )
 
         self._after(fault.lasts, command)
@@ -665,30 +697,32 @@ class Faults:
         self._world.twins[machine.name].start_node()
 
     def limit(self, machine: Machine, fault: Fault) -> None:
-        wants = f"limits myapp to {fault.times} requests a second"
-        self._command(machine, fault, wants, SetLimits, "myapp", (("rate", fault.times),))
+        description = f"limits myapp to {fault.times} requests a second"
+        self._command(machine, fault, description, SetLimits, "myapp", (("rate", fault.times),))
 
     def revoke(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "key":
             self.key(machine, fault)
             return
-        node = _up(machine)
+        node = _booted_node(machine)
         world = self._world
-        known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
-        if known is None:
+        incarnation = (
+            node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
+        )
+        if incarnation is None:
             self._note(machine, fault, "an operator wants to revoke its tokens", NO_TARGET)
             return
-        world.on_command_done[-self._commands - 1] = world.checks.revoking(machine, known)
-        self._command(machine, fault, "revokes its tokens", RevokeTokens, known)
+        world.on_command_done[-self._commands - 1] = world.checks.revoking(machine, incarnation)
+        self._command(machine, fault, "revokes its tokens", RevokeTokens, incarnation)
 
     def key(self, machine: Machine, fault: Fault) -> None:
         name, digest = key_of(fault.key)
-        wants = f"wants to {fault.verb} the key {fault.key}"
+        description = f"wants to {fault.verb} the key {fault.key}"
         if fault.verb == "create":
-            facts = (name, digest, "myapp", "write", 0, fault.key)
-            self._command(machine, fault, wants, CreateKey, *facts)
+            fields = (name, digest, "myapp", "write", 0, fault.key)
+            self._command(machine, fault, description, CreateKey, *fields)
         else:
-            self._command(machine, fault, wants, RevokeKey, name)
+            self._command(machine, fault, description, RevokeKey, name)
 
 
 INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {

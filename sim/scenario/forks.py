@@ -1,4 +1,5 @@
-"""Finds the origin of a fork, as a real node does before its engine gets ``CreateFrom``."""
+"""Finds the origin of a fork, which is the history and position that the new database begins with.
+A real node does this before its engine gets ``CreateFrom``."""
 
 from __future__ import annotations
 
@@ -9,13 +10,13 @@ from sim.world.world import World
 
 
 def now(world: World, record: Record) -> Origin | None:
-    """Return an origin that includes every acknowledged write, after archiving it on a member that
-    has reached its position. Return None if no such member responds, or if the record's generation
-    is outdated or not stored yet."""
+    """Return a fork origin at the database's newest position, which includes every acknowledged
+    write, and archive the log up to there on one member. Return None if no responding member has
+    reached that position, or if the record's generation is outdated or not stored yet."""
     incarnation = record.incarnation
     generation = record.generation
     machines = list(world.machines.values())
-    if any(_is_later(machine, record) for machine in machines):
+    if any(_knows_later_generation(machine, record) for machine in machines):
         return None
     if not any(_has_stored(machine, record) for machine in machines):
         return None
@@ -32,18 +33,23 @@ def now(world: World, record: Record) -> Origin | None:
     return None
 
 
-def _is_later(machine: Machine, record: Record) -> bool:
+def _knows_later_generation(machine: Machine, record: Record) -> bool:
+    """Return whether this machine's node knows a later generation of the database than ``record``
+    has."""
     known = machine.node.engine.state.records.get(record.incarnation) if machine.node else None
     return known is not None and known.generation.number > record.generation.number
 
 
 def _has_stored(machine: Machine, record: Record) -> bool:
+    """Return whether this machine's store has a durable record with the generation of
+    ``record``."""
     row = machine.disk.rows.get(f"record/{record.incarnation}")
     return row is not None and wire.decode_row(row).generation == record.generation
 
 
 def in_bucket(world: World, incarnation: str) -> Origin | None:
-    """Return the newest origin that the bucket can restore, or None if there is none."""
+    """Return the newest position of this incarnation that can be restored from the bucket, as an
+    origin, or None if there is none."""
     history = world.bucket.history(incarnation)
     ends = [
         Position(number, index)

@@ -34,10 +34,11 @@ from sim.world import moments
 SCENARIOS: Final = Path(__file__).resolve().parents[2] / "configs" / "scenarios"
 """The folder of the scenarios that were written by hand, with a subfolder for each subject."""
 CORPUS: Final = SCENARIOS.parent / "corpus"
-"""The folder of the regression scenarios that the fuzzer has found."""
+"""The folder of the regression scenarios: runs that once failed in a search with the fuzzer."""
 
 _LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""The loader of libyaml is ten times as fast, so it is used if PyYAML was built with it."""
+"""The class that parses YAML. It is libyaml's if PyYAML was built with that, because it is ten
+times as fast."""
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)(us|ms|s|m)")
 _UNITS: Final = {"us": 1, "ms": MILLISECOND, "s": SECOND, "m": 60 * SECOND}
 
@@ -48,15 +49,18 @@ class ScenarioError(ValueError):
     """A scenario cannot be read. The message is one line: ``file:line: what is wrong``."""
 
 
-class _Bad(Exception):
+class _Invalid(Exception):
+    """A mistake at one YAML node. :func:`loads` turns it into a ScenarioError with the file's
+    name."""
+
     def __init__(self, node: yaml.Node, text: str) -> None:
         super().__init__(text)
         self.line = node.start_mark.line + 1 if node.start_mark else 1
 
 
 def stored() -> dict[str, Path]:
-    """Return the files below ``SCENARIOS`` and ``CORPUS`` by their bare names, which have neither a
-    folder nor a suffix. Raises ScenarioError if two files have the same name."""
+    """Return the path of every scenario below ``SCENARIOS`` and ``CORPUS``, by its file name
+    without the suffix. Raises ScenarioError if two files have the same name."""
     files: dict[str, Path] = {}
     for path in sorted((*SCENARIOS.rglob("*.yaml"), *CORPUS.rglob("*.yaml"))):
         if path.stem in files:
@@ -98,7 +102,7 @@ def loads(text: str, name: str = "scenario") -> Scenario:
         if root is None:
             raise ScenarioError(f"{name}:1: the file is empty")
         return _scenario(root)
-    except _Bad as error:
+    except _Invalid as error:
         raise ScenarioError(f"{name}:{error.line}: {error}") from error
 
 
@@ -107,7 +111,7 @@ def loads(text: str, name: str = "scenario") -> Scenario:
 
 def _text(node: yaml.Node) -> str:
     if not isinstance(node, yaml.ScalarNode):
-        raise _Bad(node, "expected a text")
+        raise _Invalid(node, "expected a single value, not a list or a mapping")
     return str(node.value)
 
 
@@ -124,27 +128,27 @@ def _duration(node: yaml.Node) -> int:
     try:
         return duration(_text(node))
     except ValueError as error:
-        raise _Bad(node, str(error)) from error
+        raise _Invalid(node, str(error)) from error
 
 
 def _number(node: yaml.Node) -> int:
     text = _text(node)
     if not re.fullmatch(r"\d+", text):
-        raise _Bad(node, f"expected a whole number, got {text!r}")
+        raise _Invalid(node, f"expected a whole number, got {text!r}")
     return int(text)
 
 
 def _share(node: yaml.Node) -> float:
     text = _text(node)
     if not re.fullmatch(r"[01](\.\d+)?", text) or float(text) > 1:
-        raise _Bad(node, f"expected a share from 0 to 1, got {text!r}")
+        raise _Invalid(node, f"expected a fraction from 0 to 1, got {text!r}")
     return float(text)
 
 
 def _flag(node: yaml.Node) -> bool:
     text = _text(node)
     if text not in ("true", "false"):
-        raise _Bad(node, f"expected true or false, got {text!r}")
+        raise _Invalid(node, f"expected true or false, got {text!r}")
     return text == "true"
 
 
@@ -152,7 +156,7 @@ def _one_of(allowed: tuple[str, ...]) -> Parse:
     def parse(node: yaml.Node) -> str:
         text = _text(node)
         if text not in allowed:
-            raise _Bad(node, f"expected one of {', '.join(allowed)}, got {text!r}")
+            raise _Invalid(node, f"expected one of {', '.join(allowed)}, got {text!r}")
         return text
 
     return parse
@@ -166,31 +170,33 @@ def _database(node: yaml.Node) -> str:
             raise InvalidName("expected application/database")
         DatabaseName(app, name)
     except InvalidName as error:
-        raise _Bad(node, f"{text!r}: {error}") from error
+        raise _Invalid(node, f"{text!r}: {error}") from error
     return text
 
 
 def _list(of: Parse) -> Parse:
     def parse(node: yaml.Node) -> tuple[Any, ...]:
         if not isinstance(node, yaml.SequenceNode):
-            raise _Bad(node, "expected a list")
+            raise _Invalid(node, "expected a list")
         return tuple(of(item) for item in node.value)
 
     return parse
 
 
 def _mapping(node: yaml.Node, keys: Mapping[str, Parse]) -> dict[str, Any]:
+    """Parse a YAML mapping. ``keys`` has the parser for each allowed key, and any other key is an
+    error."""
     if not isinstance(node, yaml.MappingNode):
-        raise _Bad(node, "expected keys and values")
-    found: dict[str, Any] = {}
+        raise _Invalid(node, "expected a mapping, such as {key: value}")
+    values: dict[str, Any] = {}
     for key_node, value in node.value:
         key = _text(key_node)
         if key not in keys:
-            raise _Bad(key_node, f"unknown key {key!r}; there are {', '.join(sorted(keys))}")
-        if key in found:
-            raise _Bad(key_node, f"key {key!r} appears twice")
-        found[key] = keys[key](value)
-    return found
+            raise _Invalid(key_node, f"unknown key {key!r}; there are {', '.join(sorted(keys))}")
+        if key in values:
+            raise _Invalid(key_node, f"key {key!r} appears twice")
+        values[key] = keys[key](value)
+    return values
 
 
 # --- parts ----------------------------------------------------------------------------------------
@@ -206,21 +212,23 @@ _MOMENT: Final[dict[str, Parse]] = {
 def _when(node: yaml.Node) -> int | Moment:
     if isinstance(node, yaml.ScalarNode):
         return _duration(node)
-    found = _mapping(node, _MOMENT)
-    if "effect" in found:
-        return Moment("", found["effect"], found.get("after", 0))
-    if "event" not in found:
-        raise _Bad(node, "a moment needs `event`: the name of an input, an effect or a decision")
-    if found.get("nth", 1) < 1:
-        raise _Bad(node, "`nth` counts from 1")
-    name = found["event"]
+    values = _mapping(node, _MOMENT)
+    if "effect" in values:
+        return Moment("", values["effect"], values.get("after", 0))
+    if "event" not in values:
+        raise _Invalid(
+            node, "a moment needs `event`: the name of an input, an effect or a decision"
+        )
+    if values.get("nth", 1) < 1:
+        raise _Invalid(node, "`nth` counts from 1")
+    name = values["event"]
     if name[:1].isupper() and name not in moments.EFFECTS and name not in moments.INPUTS:
-        raise _Bad(node, f"no input or effect is called {name!r}")
-    return Moment(**found)
+        raise _Invalid(node, f"no input or effect is called {name!r}")
+    return Moment(**values)
 
 
 def _own_settings(node: yaml.Node) -> OwnSettings:
-    found = _mapping(
+    values = _mapping(
         node,
         {
             "node": _text,
@@ -229,13 +237,13 @@ def _own_settings(node: yaml.Node) -> OwnSettings:
             "leader_timeout": _duration,
         },
     )
-    if "node" not in found:
-        raise _Bad(node, "an entry of `own` needs `node`")
-    return OwnSettings(**found)
+    if "node" not in values:
+        raise _Invalid(node, "an entry of `own` needs `node`")
+    return OwnSettings(**values)
 
 
 def _machines(node: yaml.Node) -> Machines:
-    found = _mapping(
+    values = _mapping(
         node,
         {
             "names": _list(_text),
@@ -269,26 +277,26 @@ def _machines(node: yaml.Node) -> Machines:
             "own": _list(_own_settings),
         },
     )
-    if not found.get("names", ("n1",)):
-        raise _Bad(node, "`names` needs at least one node")
-    if "count" in found:
-        if "names" in found or not 1 <= found["count"] <= MAX_NODES:
-            raise _Bad(
+    if not values.get("names", ("n1",)):
+        raise _Invalid(node, "`names` needs at least one node")
+    if "count" in values:
+        if "names" in values or not 1 <= values["count"] <= MAX_NODES:
+            raise _Invalid(
                 node,
-                f"`count` is a number of nodes from 1 to {MAX_NODES}, without "
-                "`names`: they are n1, n2, …",
+                f"`count` must be from 1 to {MAX_NODES}, and cannot be combined with `names`, "
+                "because its nodes are called n1, n2, …",
             )
-        found["names"] = tuple(f"n{i}" for i in range(1, found["count"] + 1))
-    if not 1 <= found.get("replication_factor", 1) <= max(1, found.get("count", 0)):
-        raise _Bad(node, "`replication_factor` needs a `count` of nodes that is as high")
-    machines = Machines(**found)
+        values["names"] = tuple(f"n{i}" for i in range(1, values["count"] + 1))
+    if not 1 <= values.get("replication_factor", 1) <= max(1, values.get("count", 0)):
+        raise _Invalid(node, "`replication_factor` must be from 1 to the `count` of nodes")
+    machines = Machines(**values)
     if unknown := [own.node for own in machines.own if own.node not in machines.names]:
-        raise _Bad(node, f"`own` names {unknown[0]}, which is not one of the nodes")
+        raise _Invalid(node, f"`own` names {unknown[0]}, which is not one of the nodes")
     return machines
 
 
 def _traffic(node: yaml.Node) -> Traffic:
-    found = _mapping(
+    values = _mapping(
         node,
         {
             "database": _database,
@@ -306,13 +314,15 @@ def _traffic(node: yaml.Node) -> Traffic:
         },
     )
     for key in ("database", "at"):
-        if key not in found:
-            raise _Bad(node, f"traffic needs `{key}`")
-    if ("until" in found) != ("every" in found):
-        raise _Bad(node, "`until` and `every` belong together")
-    if "every" in found and isinstance(found["at"], Moment):
-        raise _Bad(node, "traffic at a moment happens once: leave `every` out")
-    return Traffic(**found)
+        if key not in values:
+            raise _Invalid(node, f"an entry of `workload` needs `{key}`")
+    if ("until" in values) != ("every" in values):
+        raise _Invalid(node, "only one of `until` and `every` is given; give both or neither")
+    if "every" in values and isinstance(values["at"], Moment):
+        raise _Invalid(
+            node, "queries at an event cannot repeat; remove `every`, or give `at` a time"
+        )
+    return Traffic(**values)
 
 
 def _fault(node: yaml.Node) -> Fault:
@@ -340,25 +350,25 @@ def _fault(node: yaml.Node) -> Fault:
         "cause": _one_of(get_args(Cause)),
         "back": lambda n: None if _text(n) == "never" else _duration(n),
     }
-    found = _mapping(node, keys)
-    verbs = [verb for verb in VERBS if verb in found]
-    if len(verbs) != 1 or "at" not in found:
-        raise _Bad(node, f"a fault needs `at` and one of {', '.join(VERBS)}")
-    if verbs == ["clone"] and "source" not in found:
-        raise _Bad(node, "a clone needs the `source`: the node whose store is copied")
-    if found.get("revoke") == "tokens" and "database" not in found:
-        raise _Bad(node, "name the `database` whose tokens are revoked")
-    if "key" in (found.get("create"), found.get("revoke")) and "key" not in found:
-        raise _Bad(node, "name the `key` that an operator creates or revokes")
-    if verbs == ["resize"] and not {"database", "replicas"} <= found.keys():
-        raise _Bad(node, "name the `database`, and how many `replicas` it gets")
-    if verbs[0] in ("drop", "restore", "recover") and "database" not in found:
-        raise _Bad(node, f"name the `database` that an operator {verbs[0]}s")
-    if verbs == ["fork"] and not {"database", "into"} <= found.keys():
-        raise _Bad(node, "name the `database`, and the one that it is forked `into`")
-    if "for" in found:
-        found["lasts"] = found.pop("for")
-    return Fault(verbs[0], found.pop(verbs[0]), **found)
+    values = _mapping(node, keys)
+    verbs = [verb for verb in VERBS if verb in values]
+    if len(verbs) != 1 or "at" not in values:
+        raise _Invalid(node, f"a fault needs `at` and one of {', '.join(VERBS)}")
+    if verbs == ["clone"] and "source" not in values:
+        raise _Invalid(node, "a clone needs the `source`: the node whose store is copied")
+    if values.get("revoke") == "tokens" and "database" not in values:
+        raise _Invalid(node, "name the `database` whose tokens are revoked")
+    if "key" in (values.get("create"), values.get("revoke")) and "key" not in values:
+        raise _Invalid(node, "name the `key` that an operator creates or revokes")
+    if verbs == ["resize"] and not {"database", "replicas"} <= values.keys():
+        raise _Invalid(node, "a resize needs the `database`, and its new number of `replicas`")
+    if verbs[0] in ("drop", "restore", "recover") and "database" not in values:
+        raise _Invalid(node, f"name the `database` that an operator {verbs[0]}s")
+    if verbs == ["fork"] and not {"database", "into"} <= values.keys():
+        raise _Invalid(node, "a fork needs the source `database`, and the new name as `into`")
+    if "for" in values:
+        values["lasts"] = values.pop("for")
+    return Fault(verbs[0], values.pop(verbs[0]), **values)
 
 
 _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
@@ -382,6 +392,8 @@ _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
     "requests": ("times", _number),
     "files": ("times", _number),
 }
+"""Each kind of expectation → the field of :class:`Expect` that gets its value, and the parser of
+that value."""
 
 
 def _expect(node: yaml.Node) -> Expect:
@@ -396,18 +408,18 @@ def _expect(node: yaml.Node) -> Expect:
         "among": _number,
     }
     keys |= {"and": _text, "within": _duration}
-    found = _mapping(node, keys)
-    kinds = [kind for kind in _EXPECT if kind in found]
+    values = _mapping(node, keys)
+    kinds = [kind for kind in _EXPECT if kind in values]
     if len(kinds) != 1:
-        raise _Bad(node, f"an expectation needs one of {', '.join(_EXPECT)}")
-    if "and" in found:
-        found["other"] = found.pop("and")
-    found[_EXPECT[kinds[0]][0]] = found.pop(kinds[0])
-    return Expect(kinds[0], **found)  # type: ignore[arg-type]
+        raise _Invalid(node, f"an expectation needs one of {', '.join(_EXPECT)}")
+    if "and" in values:
+        values["other"] = values.pop("and")
+    values[_EXPECT[kinds[0]][0]] = values.pop(kinds[0])
+    return Expect(kinds[0], **values)  # type: ignore[arg-type]
 
 
 def _scenario(root: yaml.Node) -> Scenario:
-    found = _mapping(
+    values = _mapping(
         root,
         {
             "title": _text,
@@ -423,17 +435,17 @@ def _scenario(root: yaml.Node) -> Scenario:
             "digest": _text,
         },
     )
-    if "title" not in found:
-        raise _Bad(root, "a scenario needs a `title`")
-    if "nodes" in found:
-        found["machines"] = found.pop("nodes")
-    scenario = Scenario(**found)
+    if "title" not in values:
+        raise _Invalid(root, "a scenario needs a `title`")
+    if "nodes" in values:
+        values["machines"] = values.pop("nodes")
+    scenario = Scenario(**values)
     for item in (*scenario.workload, *scenario.faults, *scenario.expect):
         if item.node and item.node not in (
             *scenario.machines.names,
             *((ALL,) if isinstance(item, Fault) else ()),
         ):
-            raise _Bad(
+            raise _Invalid(
                 root,
                 f"no node is called {item.node!r}; there are {', '.join(scenario.machines.names)}",
             )
@@ -446,7 +458,7 @@ def _scenario(root: yaml.Node) -> Scenario:
         *(name for fault in scenario.faults for name in fault.side),
     ):
         if name not in scenario.machines.names:
-            raise _Bad(
+            raise _Invalid(
                 root, f"no node is called {name!r}; there are {', '.join(scenario.machines.names)}"
             )
     return scenario

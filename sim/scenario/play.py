@@ -58,17 +58,19 @@ from sim.world.trace import Trace
 from sim.world.world import World
 
 RECOVERY: Final = RESTART_BACKOFF_MAX + 10 * SECOND
-"""The time to recover after the last fault. It covers a node's start, the rest of a backoff, and a
-wake."""
+"""How long the nodes may take to recover after all faults are healed, in µs. It covers a node's
+start, the rest of a backoff, and a wake."""
 ANSWERED_WITHIN: Final = 10 * SECOND
 """Once the world has recovered, a query that creates (R40) or wakes (R43) a database must be
 answered within this time."""
-FULL: Final = "max-databases"
-"""The problem of a machine that is full by its settings. It counts as an answer."""
-STAYS: Final = 2 * SECOND
-"""How long a quiescent world is observed, to check that it stays so."""
+NODE_FULL: Final = "max-databases"
+"""The error code of a node that already runs ``max_databases`` databases. The final liveness check
+accepts it as an answer."""
+STAYS_ASLEEP_FOR: Final = 2 * SECOND
+"""How long the world keeps running after all databases have hibernated, in µs, to check that they
+stay asleep."""
 IDLE_PERIOD: Final = 10 * SECOND
-"""How long a world of hibernating databases is checked for any activity."""
+"""How long the final check runs, in µs, that nodes do no work while all databases hibernate."""
 STARTS_PER_CORE: Final = 2
 """How many rqlited processes may start at once for each core, as on a real node
 (``runtime.node.assembly``)."""
@@ -78,7 +80,8 @@ SCAN_EVERY: Final = 1 * SECOND
 
 @define
 class Outcome:
-    """The outcome of a scenario. ``broken`` is the violation that ended it, or empty."""
+    """The result of playing a scenario. ``broken`` describes the violation or the exception that
+    ended the run, and is empty if there was none."""
 
     scenario: Scenario
     story: list[StoryLine] = field(repr=False)
@@ -90,11 +93,13 @@ class Outcome:
     trace: Trace = field(repr=False)
     stopped_early: bool = False
     crashed: bool = False
-    """Whether ``broken`` is an exception of the engine or the simulator, which no check raised."""
+    """Whether the run was ended by an unexpected exception of the engine or the simulator, and not
+    by a violation that a check has raised."""
     unfired: tuple[Fault | Traffic, ...] = ()
     """The faults and clients that had no effect, including the optional ones."""
     states: dict[str, list[StateRow]] = field(factory=dict[str, list[StateRow]], repr=False)
-    """The states of each database until the scenario's end, if it has ``show: states``."""
+    """The rows of each database's table of replica states, up to the scenario's end. This is empty
+    unless the scenario has ``show: states``."""
 
     @property
     def held(self) -> bool:
@@ -103,31 +108,34 @@ class Outcome:
 
     @property
     def detected(self) -> str:
-        """The violation, or else the first failed expectation, or an empty string."""
+        """The text of the violation that ended the run, or else of the first failed expectation. It
+        is empty if there is neither."""
         return self.broken or next(
             (str(finding) for finding in self.findings if not finding.held), ""
         )
 
     @property
     def missed(self) -> list[str]:
-        """A line for each required fault or client that never fired. A scenario in which one never
-        fires does not test what it describes."""
+        """A line of the report for each required fault or client that never took effect. That fails
+        the scenario, because the run has not tested what the scenario describes."""
         required = [item for item in self.unfired if not item.optional]
         return [f"✗ never fired: {writer.entry(item)}" for item in required]
 
     @property
     def failure(self) -> str:
-        """What a check has detected, or else the first fault that never fired, or empty."""
+        """Why the scenario has failed: a violation, a failed expectation, or a required fault or
+        client that never took effect. It is empty if the scenario has passed."""
         return self.detected or next(iter(self.missed), "")
 
 
 TWIN: Final = "-twin"
-"""The suffix of the name of a machine on which a second process runs under another machine's peer
-id."""
+"""The suffix that is added to a machine's name for its twin: the machine on which the fault
+``duplicate`` starts a second process under the same peer id."""
 
 
 def twin(current: Settings) -> Settings:
-    """Return the settings of another machine with the same identity and an empty disk (P63)."""
+    """Return the settings of a second machine that has the peer id of ``current``, but its own
+    address and an empty disk (P63). It does not start by itself."""
     host = f"{current.config.peer}{TWIN}"
     return evolve(
         current,
@@ -218,11 +226,11 @@ def play(
     """
     clocks = Streams(scenario.seed)["clocks"]
     machines = {name: settings(scenario.machines, name, clocks) for name in scenario.machines.names}
-    doubled = sorted({fault.node for fault in scenario.faults if fault.verb == "duplicate"})
+    duplicated = sorted({fault.node for fault in scenario.faults if fault.verb == "duplicate"})
     checks = Checks()
     world = World(
         scenario.seed,
-        machines | {f"{name}{TWIN}": twin(machines[name]) for name in doubled},
+        machines | {f"{name}{TWIN}": twin(machines[name]) for name in duplicated},
         checks,
         trace,
         paths=paths,
@@ -248,12 +256,12 @@ def play(
         findings = [] if early else expectations.findings()
         has_failed = fail_fast and not all(finding.held for finding in findings)
         if not (early or has_failed):
-            length = len(world.story)
+            story_length = len(world.story)
             states = {database: [*rows] for database, rows in states.items()}
             workload.stopped = True
             _heal(world, scenario, faults)
-            nothing_left = quiescence.quiet(world)
-            world.on_decision = quiet.check_decision if nothing_left else None
+            is_quiet = quiescence.quiet(world)
+            world.on_decision = quiet.check_decision if is_quiet else None
             if scenario.machines.bucket:
                 _check_bucket(world, scenario.machines)
             pauses.check(world, _run, scenario.machines.longest_health_interval)
@@ -261,16 +269,16 @@ def play(
             _check_redundancy(world, scenario)
             upgrades.check(world)
             # These checks come last, because by now the heartbeats have reached every node.
-            if nothing_left:
+            if is_quiet:
                 _check_eligible(world)
                 digest = world.trace.digest()
                 _check_idle(world, checks, scenario.machines.longest_health_interval)
-            story = world.story[:length]
+            story = world.story[:story_length]
     except Violation as violation:
         broken = f"{violation} [at {world.schedule.now / 1e6:.6f} s]"
         story = world.story
     except Exception as error:  # noqa: BLE001 (whatever the engine raises)
-        # A failing engine is a finding like any other: it is reported with its seed and its story.
+        # Report an exception of the engine like any other failure, with its seed and its story.
         broken = (
             f"{type(error).__name__}: {error} [{place(error)}, at {world.schedule.now / 1e6:.6f} s]"
         )
@@ -296,32 +304,35 @@ def play(
     )
 
 
-def _run(world: World, until: int, over: Callable[[World], bool] | None = None) -> None:
-    """Let time pass until ``until``, or until ``over`` holds. Check everything once a second."""
-    while world.schedule.now < until and not (over is not None and over(world)):
+def _run(world: World, until: int, is_done: Callable[[World], bool] | None = None) -> None:
+    """Run the world until the time ``until``, or until ``is_done`` returns true. All invariants are
+    checked once in every simulated second."""
+    while world.schedule.now < until and not (is_done is not None and is_done(world)):
         world.schedule.run(min(until, world.schedule.now + SCAN_EVERY))
         world.scan()
 
 
 def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
+    """End all faults, and run the world until the nodes have recovered, or the time for that is
+    over."""
     world.note("", "", "all faults are over")
     faults.heal()
     # Paused processes resume, and first get the messages that they had missed.
     _run(world, world.schedule.now + SCAN_EVERY)
     bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, quiescence.settled)
-    # A start that still hangs is a fault that has not ended. Its deadline has doubled with each
-    # start before it, so it ends within as much time again as has passed.
+    # Wait for the starts that a fault has made hang. A start's deadline has doubled with each start
+    # before it, so it lasts at most as long as the scenario has.
     _run(world, world.schedule.now + scenario.end, quiescence.none_hangs)
     _check_no_waiters(world)
 
 
 def _check_no_waiters(world: World) -> None:
-    """Check that no member waits for others that nobody wakes. This comes before the last reads,
-    which would wake them."""
+    """Check that no rqlited keeps waiting for a quorum because other members stay asleep. This
+    check comes before the final reads, which would wake those members and hide the bug."""
     waiting = quiescence.waiting_for_sleepers(world)
-    over = world.schedule.now + ANSWERED_WITHIN
-    while waiting and world.schedule.now < over:
+    deadline = world.schedule.now + ANSWERED_WITHIN
+    while waiting and world.schedule.now < deadline:
         _run(world, world.schedule.now + SCAN_EVERY)
         waiting &= quiescence.waiting_for_sleepers(world)
     for node, database in sorted(waiting):
@@ -332,14 +343,14 @@ def _check_no_waiters(world: World) -> None:
 
 
 def _convergence_time(scenario: Scenario) -> int:
-    """Return the time that nodes need to see each other as live, sync their directories, and let
-    old operations time out."""
+    """Return how many µs the nodes may need after the faults to see each other as live, sync their
+    directories, and let old operations time out."""
     return (HEALTH_MISSES + 2) * scenario.machines.longest_health_interval + 2 * VOTE_WINDOW
 
 
 def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
-    """Check that every database that a client ever named answers, falls asleep, and then has no
-    process."""
+    """Check that every database that a client has used answers a strong read, then hibernates, and
+    leaves no process behind. Then check that the nodes of each cluster agree."""
     sent_at = world.schedule.now
     probes: list[tuple[str, Client, Query]] = []
     nodes = scenario.final_clients or scenario.machines.names
@@ -350,22 +361,23 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         # The scenario's last query may still be on its way.
         _run(world, sent_at + SCAN_EVERY)
     _run(world, sent_at + ANSWERED_WITHIN, lambda _: all(probe.over for *_, probe in probes))
-    for whose, client, probe in probes:
-        if _lost(world, client):
+    for subject, client, probe in probes:
+        if _is_destroyed(world, client):
             continue
         if not probe.over:
             raise Violation(
-                "liveness", f"{whose} does not answer a strong read within 10 s of a healed world"
+                "liveness", f"{subject} does not answer a strong read within 10 s of a healed world"
             )
-        if probe.verdict != "ok" and not probe.detail.startswith(FULL):
+        if probe.verdict != "ok" and not probe.detail.startswith(NODE_FULL):
             raise Violation(
-                "liveness", f"{whose} answers a strong read of a healed world with: {probe.detail}"
+                "liveness",
+                f"{subject} answers a strong read of a healed world with: {probe.detail}",
             )
     timeout = scenario.machines.hibernation_timeout
     grace_period = timeout * (scenario.machines.megabytes * 10**6 // BYTES_PER_TIMEOUT)
     hibernates = timeout > 0
     if hibernates:
-        # A sleep that a late message vetoed is tried again.
+        # In a cluster a late message may veto a hibernation, so allow time for further attempts.
         rounds = 3 if scenario.machines.count else 1
         _run(
             world,
@@ -376,10 +388,10 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         )
         if scenario.machines.bucket:
             _await_uploads(world, scenario.machines)
-        over = world.schedule.now + STAYS
-        _run(world, over, quiescence.repairing)
+        observed_until = world.schedule.now + STAYS_ASLEEP_FOR
+        _run(world, observed_until, quiescence.repairing)
         repaired = quiescence.repairing(world)
-        _run(world, over)
+        _run(world, observed_until)
         if repaired:
             # The processes of the repair may not have started yet.
             _run(world, world.schedule.now + SCAN_EVERY)
@@ -389,7 +401,7 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
             states = {
                 machine.state_of_name(client.internal) for machine in quiescence.present(machines)
             }
-            if _lost(world, client):
+            if _is_destroyed(world, client):
                 continue
             if client.history.exists and states - {"absent", "quarantined"} != {"hibernating"}:
                 raise Violation(
@@ -421,10 +433,10 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
 
 
 def _check_bucket(world: World, machines: Machines) -> None:
-    """Check that the bucket gets every committed write. This comes before the last reads, because
-    it must not depend on a query."""
-    rest = RECOVERY + 6 * machines.hibernation_timeout
-    deadline = world.schedule.now + 3 * UPLOAD_BACKOFF_MAX + rest
+    """Check that every committed write reaches the bucket in time. This check comes before the
+    final reads, because the uploads must not depend on a query that wakes the database."""
+    recovery_time = RECOVERY + 6 * machines.hibernation_timeout
+    deadline = world.schedule.now + 3 * UPLOAD_BACKOFF_MAX + recovery_time
     while (lacks := histories.bucket_lacks(world)) and world.schedule.now < deadline:
         _run(world, world.schedule.now + SCAN_EVERY)
     if lacks:
@@ -444,9 +456,9 @@ def _await_uploads(world: World, machines: Machines) -> None:
 
 
 def _check_redundancy(world: World, scenario: Scenario) -> None:
-    """Check that every database gets all its replicas. A repair may wait for a node's probation,
-    for ``replace_after``, for a candidate, and for a backoff. The backoff has doubled with each
-    failure, so it ends within as much time again as has passed."""
+    """Check that every database regains its full number of replicas in time. A repair may wait for
+    a node's probation, for ``replace_after``, for a candidate, and for a backoff. That backoff has
+    doubled with each failure, so it lasts at most as long as the run has so far."""
     machines = scenario.machines
     probation = PROBATION * machines.longest_health_interval
     bound = probation + machines.replace_after + CANDIDATE_TIMEOUT + world.schedule.now
@@ -455,7 +467,8 @@ def _check_redundancy(world: World, scenario: Scenario) -> None:
 
 
 def _check_eligible(world: World) -> None:
-    """In a healthy cluster, each node must consider all peers eligible to coordinate (P2)."""
+    """Check that, after the faults, each node considers all its peers eligible to coordinate
+    (P2)."""
     for machine in world.machines.values():
         assert machine.node is not None
         state = machine.node.engine.state
@@ -471,9 +484,9 @@ def _check_eligible(world: World) -> None:
 
 
 def _check_idle(world: World, checks: Checks, health_interval: int) -> None:
-    """Check that nodes do nothing while all databases hibernate. No client would notice such work.
-    The check begins one heartbeat later, because late heartbeats of dead processes may get a
-    response (P63)."""
+    """Check that nodes do no work while all databases hibernate, which no client would notice. The
+    check begins one heartbeat interval from now, because a node may still respond to a dead
+    process's late heartbeat (P63)."""
     if quiescence.asleep(world):
         _run(world, world.schedule.now + health_interval)
         checks.asleep = True
@@ -505,8 +518,8 @@ def _check_listings(world: World, cluster: list[Machine]) -> None:
 
 
 def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> None:
-    """Check that a database that was awake after the faults has no voter that its record does not
-    name (P52). Such a voter counts in every majority, and never votes."""
+    """Check that each database in ``queried`` has only the Raft voters that its record names (P52).
+    Any other voter would count towards the size of every majority, but never vote."""
     for machine in quiescence.present(cluster):
         replicas = machine.node.engine.state.replicas if machine.node is not None else {}
         for replica in replicas.values():
@@ -520,11 +533,11 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
                 continue
             named = {replica.record.node_id(member) for member in replica.record.members}
             if strays := group.voters.keys() - named:
-                what = f"{replica.internal} has the voters {sorted(strays)}"
-                raise Violation("P52", f"{what} beside {sorted(named)}")
+                description = f"{replica.internal} has the voters {sorted(strays)}"
+                raise Violation("P52", f"{description} beside {sorted(named)}")
 
 
-def _lost(world: World, client: Client) -> bool:
+def _is_destroyed(world: World, client: Client) -> bool:
     """Return whether the faults have destroyed the client's database (``sim.checks.data_loss``)."""
     cluster = world.clusters[client.machine.settings.config.cluster]
     return data_loss.directory(cluster) or data_loss.replicas(world, cluster, client.internal)

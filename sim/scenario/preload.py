@@ -20,11 +20,13 @@ from sim.world.world import World
 APP: Final = "old"
 """The application of the preloaded databases. Their names are ``old/d0``, ``old/d1``, and so on."""
 STORE: Final = "0" * 16
-"""The id of the store that created the databases. No node has this store any more."""
-SLEPT: Final = 2
-"""The epoch in which the databases fell asleep. It is the first epoch after their creation."""
-LOGGED: Final = 3
-"""The number of entries in each database's log. None of the entries has rows."""
+"""The id of the made-up store that created the preloaded databases. No node of the scenario has
+this store."""
+SLEEP_EPOCH: Final = 2
+"""The epoch in which the preloaded databases hibernated. It is the first epoch after their
+creation."""
+LOG_LENGTH: Final = 3
+"""The number of entries in each preloaded database's Raft log. None of the entries has rows."""
 
 
 def put(world: World, cluster: list[Machine], count: int) -> None:
@@ -47,16 +49,18 @@ def _record(number: int, hosts: list[Machine]) -> Record:
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
     creation = Creation(incarnation, APP, f"d{number}", len(hosts), members, attempt)
-    return Record(creation, Version(1, SLEPT, 0, STORE), "hibernating", members, Stamp(1, 0, 0))
+    return Record(
+        creation, Version(1, SLEEP_EPOCH, 0, STORE), "hibernating", members, Stamp(1, 0, 0)
+    )
 
 
 def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
     incarnation = record.incarnation
     internal = record.creation.internal
-    group = Group(world.groups, len(world.groups.all), index=LOGGED)
+    group = Group(world.groups, len(world.groups.all), index=LOG_LENGTH)
     world.groups.all.append(group)
     for machine, member in zip(hosts, record.members, strict=True):
-        _write(machine, f"promise/{incarnation}", EpochPromise(incarnation, SLEPT, ""))
+        _write(machine, f"promise/{incarnation}", EpochPromise(incarnation, SLEEP_EPOCH, ""))
         _write(machine, f"instance/{incarnation}", ReplicaDirectory(incarnation, internal))
         node_id = record.node_id(member)
         group.voters[node_id] = member.address
@@ -64,7 +68,7 @@ def _store_replicas(world: World, hosts: list[Machine], record: Record) -> None:
         directory.marker = node_id
         directory.raft = True
         directory.group = group.number
-        directory.index = LOGGED
+        directory.index = LOG_LENGTH
 
 
 def _write(machine: Machine, key: str, row: Any) -> None:

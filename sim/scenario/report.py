@@ -16,20 +16,22 @@ from sim.scenario.play import Outcome
 from sim.scenario.states import StateRow
 from sim.world.environment import StoryLine
 
-TOGETHER = 100_000
-"""Equal lines of clients are merged if they come within this many µs of the first one."""
+MERGE_WITHIN = 100_000
+"""Equal lines about clients' queries are printed as one if they come within this many µs of the
+first."""
 _STATE_WIDTH = len("hibernating  ")
 
 
 def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
-    """Yield each line with the number of equal lines that it stands for, so that a thousand equal
-    answers are printed as one line. Only the lines of clients are merged."""
+    """Yield the lines of a run's story, each with a count. Equal lines about clients' queries that
+    are close in time are merged, and the count says how many there were. For all other lines it is
+    1."""
     waiting: dict[tuple[str, str, str, str], tuple[StoryLine, int]] = {}
     for entry in story:
         stale = [
             key
             for key, (first, _) in waiting.items()
-            if entry.kind != "client" or entry.at - first.at > TOGETHER
+            if entry.kind != "client" or entry.at - first.at > MERGE_WITHIN
         ]
         for key in stale:
             yield waiting.pop(key)
@@ -43,8 +45,8 @@ def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
 
 
 def event(entry: StoryLine, count: int) -> str:
-    """Return the text of a line's event. For clients, the text also says how many there were, and
-    how long they waited."""
+    """Return the text that describes the event of a story line. For a line that stands for
+    ``count`` queries of clients, the text also gives that count and the longest wait."""
     if entry.kind != "client":
         return entry.event
     waited = dict(entry.fields).get("waited_ms", 0)
@@ -72,7 +74,8 @@ def _decisions(story: list[StoryLine]) -> Iterator[str]:
 
 
 def _state_table(database: str, rows: list[StateRow]) -> Iterator[str]:
-    """Yield a table with a column for each node."""
+    """Yield the lines of a table of one database's replica states over time, with a column for each
+    node."""
     if not rows:
         yield f"No node has had a replica of {database}."
         return

@@ -71,9 +71,9 @@ specs/design/simulator.md, and a test checks that none is missing there."""
 
 @frozen
 class Moment:
-    """A time that is defined by the protocol: ``after`` µs after the ``nth`` occurrence of
-    ``event``. The event is the name of an input, an effect or a decision (``sim.world.moments``).
-    If it is empty, every effect of the machine counts."""
+    """A point in a run that is given by an event instead of a time: ``after`` µs after the ``nth``
+    occurrence of ``event``. That is the name of an input, an effect or a decision
+    (``sim.world.moments``), or empty for any effect."""
 
     event: str
     nth: int = 1
@@ -96,22 +96,24 @@ class Fault:
     """How long the fault lasts, if it is one with a duration, such as a pause or a bad disk. In
     YAML this is ``for``."""
     back: int | None = 500 * limits.MILLISECOND
-    """After this time a killed, stopped or crashed node is started again. With None, the node stays
-    down until the scenario ends."""
+    """How long after the fault a killed, stopped or crashed node is started again. With None, the
+    node stays down until the scenario ends."""
     times: int = 1
-    """How many starts, statements or puts the fault hits. For ``restore`` this is how many entries
-    with rows are undone, and for ``limit`` it is the number of requests per second."""
+    """How many starts, statements or puts into the bucket the fault affects. For ``restore`` this
+    is how many log entries with rows are undone, and for ``limit`` it is the number of requests per
+    second."""
     cause: Cause = "crashed"
-    """The cause with which a start fails."""
+    """The cause that the engine is given for a start that ``fail: start`` makes fail."""
     factor: int = 20
     """How many times slower a slow disk or bucket is."""
     side: tuple[str, ...] = ()
     """The nodes on one side of a ``partition`` or a ``hold``. By default that is ``node`` alone."""
     key: str = ""
-    """The label of an API key, or the idempotency key of a restore."""
+    """The scenario's name for the API key of ``create`` or ``revoke``, or the idempotency key of a
+    ``restore``."""
     source: str = ""
-    """The other node that is involved: the one whose store is cloned, whose link is cut, or that an
-    operator names."""
+    """A second node: the one whose store ``clone`` copies, the only peer that a ``partition`` or
+    ``hold`` affects, or the node that an operator retires, decommissions or recommissions."""
     replicas: int = 0
     """The number of replicas that ``resize`` requests."""
     loss: float = 0.0
@@ -123,7 +125,7 @@ class Fault:
     into: str = ""
     """The database that a fork creates, as ``app/name``."""
     optional: bool = False
-    """Whether the scenario may pass although this fault never fires."""
+    """Whether the scenario may pass although this fault never takes effect."""
 
 
 @frozen
@@ -132,18 +134,18 @@ class Traffic:
 
     database: str
     at: int | Moment
-    """When the clients begin. This is a time, or a moment of the protocol."""
+    """When the first round of queries is sent: a time in µs, or a :class:`Moment`."""
     node: str = ""
     until: int = 0
     every: int = 0
     """The time between two rounds, which repeat until ``until``. With 0 there is only one round."""
     queries: int = 1
-    """How many queries one round has."""
+    """How many queries are sent at once in each round."""
     writes: float = 0.5
     """The share of the queries that write."""
     strong: bool = False
     takes: int = 0
-    """How long a statement takes."""
+    """How long each statement runs, in µs, or 0 for the usual time."""
     cold: bool = False
     """Whether the sealed copy of a sleeping database may answer the reads, provided that it has the
     newest rows."""
@@ -156,7 +158,8 @@ class Traffic:
 
 @frozen
 class OwnSettings:
-    """The settings in which one node differs from the others. 0 stands for the common value."""
+    """The settings in which one node differs from the others. A value of 0 means that the node uses
+    the setting of :class:`Machines`."""
 
     node: str
     health_interval: int = 0
@@ -166,7 +169,8 @@ class OwnSettings:
 
 @frozen
 class Machines:
-    """The settings of all nodes. With ``names`` alone, each node is a cluster of its own."""
+    """The nodes of a scenario and their settings. If ``count`` is 0, each node in ``names`` is a
+    cluster of its own."""
 
     names: tuple[str, ...] = ("n1",)
     count: int = 0
@@ -175,12 +179,12 @@ class Machines:
     replication_factor: int = 1
     health_interval: int = 10 * limits.SECOND
     founders: int = 1
-    """The nodes are assigned round-robin to this many clusters on one network. The first node of
-    each bootstraps it."""
+    """The number of separate clusters, which share one network. The nodes are assigned to them
+    round-robin, and the first node of each cluster founds it."""
     late: tuple[str, ...] = ()
     """The nodes that do not start with the others. A fault of the scenario starts them later."""
     skew: int = 0
-    """How far the machines' clocks may differ at the beginning."""
+    """How many µs the machines' clocks may differ at the beginning."""
     drift: int = 0
     """How many µs a machine's clock may gain or lose in each second."""
     workers: int = 1
@@ -204,13 +208,15 @@ class Machines:
     shared_cores: bool = False
     """Whether all nodes run on the same ``cores``, as they do in a benchmark."""
     full_costs: bool = False
-    """Whether ``cores`` has the costs that were measured on a busy machine."""
+    """Whether the nodes use as much CPU time as was measured on a busy machine, which is more than
+    the default. This applies if ``cores`` is set."""
     flush: int = 0
-    """The additional time of each flush of a disk."""
+    """How many µs are added to each flush (fsync) of a disk."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
     megabytes: int = 0
-    """The size that probes report for every database. The size does not slow anything down."""
+    """The file size, in MB, that is reported to the engine for every database. The model is no
+    slower for a larger size."""
     release: str = ""
     """The release that the nodes run at first (``sim.world.releases``)."""
     own: tuple[OwnSettings, ...] = ()
@@ -258,6 +264,8 @@ class Expect:
     - ``slowest``: no answer took longer than ``within``.
     - ``max_wait``: no client waited longer than ``within``, whether it got an answer or not.
     - ``processes``: exactly ``times`` rqlited processes run ``at`` that time.
+    - ``spread``: the nodes' numbers of rqlited processes, and their numbers of leaders, differ by
+      at most ``times``, ``at`` that time.
     - ``paused``: exactly ``times`` leaders are stopped ``at`` that time.
     - ``starts``: exactly ``times`` rqlited processes were started for the database.
     - ``between``: the decision ``other`` came at most ``within`` after the decision ``text``.
@@ -280,7 +288,8 @@ class Expect:
     within: int = 0
     at_most: int | None = None
     among: int = 0
-    """An expectation about queries covers this many databases, as in :class:`Traffic`."""
+    """If this is not 0, an expectation about queries covers this many databases, whose names are
+    ``database`` followed by a number (see :attr:`Traffic.among`)."""
 
 
 @frozen
@@ -289,15 +298,15 @@ class Scenario:
     story: str = ""
     seed: int = 1
     lasts: int = 0
-    """The time at which the scenario ends, in µs. After that, the run only checks that everything
-    still works."""
+    """The time at which the scenario ends, in µs, or 0 to derive it (see :attr:`end`). All faults
+    are then healed, and the run checks that everything recovers."""
     machines: Machines = Machines()
     workload: tuple[Traffic, ...] = ()
     faults: tuple[Fault, ...] = ()
     expect: tuple[Expect, ...] = ()
     final_clients: tuple[str, ...] = ()
-    """The nodes that get the final reads after the faults are healed. An empty tuple means all
-    nodes, and ``nobody`` means none."""
+    """The nodes to which the final reads are sent after the faults are healed. An empty tuple means
+    all nodes, and ``nobody`` means none."""
     digest: str = ""
     """The digest that the trace must have. If this is empty, the digest is not checked."""
     show: str = "decisions"
@@ -305,8 +314,9 @@ class Scenario:
     replicas."""
 
     def all_optional(self) -> Scenario:
-        """Return the same scenario, in which no fault or client is required to fire. This suits
-        faults and clients that a program has placed without knowing how the run will go."""
+        """Return a copy of the scenario that can pass even if some faults or clients never take
+        effect. Generators need this, because they place faults and clients without knowing how the
+        run will go."""
         return evolve(
             self,
             faults=tuple(evolve(fault, optional=True) for fault in self.faults),

@@ -15,9 +15,9 @@ from protocol.inputs import Input
 from sim.scenario.faults import internal_of
 from sim.world.world import World
 
-TOGETHER: Final = 500_000
-"""Replicas that enter the same state within this many µs, with no other row in between, share a
-row."""
+MERGE_WITHIN: Final = 500_000
+"""Replicas that enter the same state within this many µs are shown in one row of the table, unless
+another row lies between them."""
 
 _MEANINGS: Final = {
     "creating": "the first replicas start",
@@ -37,20 +37,24 @@ _MEANINGS: Final = {
 
 @frozen
 class StateRow:
-    """The replicas of one database after an event."""
+    """One row of the table of a database's replica states: an event, and the state on each machine
+    after it."""
 
     at: int
-    """The time in µs at which all of the row was true."""
+    """The time of the row, in µs. If the row merges several changes of state, this is the time of
+    the last."""
     event: str
     states: dict[str, str]
-    """The result of ``Machine.state_of_name`` for each machine."""
+    """Each machine's name → its replica's lifecycle state, or ``absent`` or ``down``
+    (``Machine.state_of_name``)."""
     leaders: tuple[str, ...]
     """The machines whose rqlited is the Raft leader."""
 
 
 class StateRecorder:
-    """Observes a world from now on. ``rows`` has a list for each database that a client uses, by
-    ``app/name``. A row is a fault, an election or a change of state."""
+    """Records the replica states of a world after each engine step. ``rows`` has a table for each
+    database that a client uses, by ``app/name``, with a row for each fault, election and change of
+    state."""
 
     def __init__(self, world: World) -> None:
         self.rows: dict[str, list[StateRow]] = {}
@@ -59,7 +63,7 @@ class StateRecorder:
         self._leaders: dict[str, tuple[str, ...]] = {}
         world.on_step.append(self._on_step)
 
-    def _on_step(self, _at: int, _node: str, _given: Input, _output: Effects) -> None:
+    def _on_step(self, _at: int, _node: str, _event: Input, _output: Effects) -> None:
         for database in dict.fromkeys(database for _, database in self._world.clients):
             self._observe(database)
         self._story_read = len(self._world.story)
@@ -81,7 +85,8 @@ class StateRecorder:
 
         for line in world.story[self._story_read :]:
             if line.kind == "fault" and line.database in ("", internal):
-                # A fault ends a node at once. All its other effects take a step of an engine.
+                # Show a node that the fault has ended as down in the fault's own row. All other
+                # consequences of a fault need a step of an engine, and get their own rows.
                 if line.node in down:
                     before = before | {line.node: "down"}
                 where = f"{line.node}: " if line.node else ""
@@ -96,6 +101,6 @@ class StateRecorder:
             if state == before[name]:
                 continue
             before = before | {name: state}
-            if rows and rows[-1].event == _MEANINGS[state] and now - rows[-1].at < TOGETHER:
+            if rows and rows[-1].event == _MEANINGS[state] and now - rows[-1].at < MERGE_WITHIN:
                 rows.pop()
             rows.append(StateRow(now, _MEANINGS[state], before, leaders))

@@ -22,16 +22,17 @@ class Workload:
         self.stopped = False
         self._traffic = traffic
         self._begun: set[Traffic] = set()
-        for stream in traffic:
-            machine = world.machines[stream.node or next(iter(world.machines))]
-            client = self._client(machine, stream)
-            if isinstance(stream.at, Moment):
-                self._await(machine, client, stream, stream.at)
+        for clients in traffic:
+            machine = world.machines[clients.node or next(iter(world.machines))]
+            client = self._client(machine, clients)
+            if isinstance(clients.at, Moment):
+                self._await(machine, client, clients, clients.at)
             else:
-                world.schedule.at(stream.at, self._fire, client, stream)
+                world.schedule.at(clients.at, self._fire, client, clients)
 
     def unfired(self) -> list[Traffic]:
-        """Return the clients whose time or moment has not come."""
+        """Return the entries of the workload that have sent no query, because their time or moment
+        has not come."""
         return [traffic for traffic in self._traffic if traffic not in self._begun]
 
     def _client(self, machine: Machine, traffic: Traffic) -> Client:

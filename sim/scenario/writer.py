@@ -77,6 +77,7 @@ def _changed(value: attrs.AttrsInstance, *without: str) -> dict[str, Any]:
 
 
 def _flow(parts: dict[str, str]) -> str:
+    """Format keys and values as a YAML mapping on one line, as in ``{a: 1, b: 2}``."""
     return "{" + ", ".join(f"{key}: {value}" for key, value in parts.items()) + "}"
 
 
@@ -129,6 +130,8 @@ _FIELD = {
     "spread": "times",
     "paused": "times",
 } | {"starts": "times", "cold": "times", "requests": "times", "files": "times"}
+"""Each kind of expectation → the field of :class:`Expect` that holds its value. All other kinds use
+``text``."""
 
 
 def _expect(expect: Expect) -> str:

@@ -22,8 +22,9 @@ SOURCE: Final = Path(protocol.__file__).parent
 
 
 def possible() -> frozenset[str]:
-    """Return every path that a run could take, as far as the source code shows it. A decision whose
-    name is computed is not included: it becomes known only when a run makes it."""
+    """Return the name of every transition, input, message, fault and decision that a run could
+    count. Decisions are found in the engine's source code, so those with a computed name are
+    missing."""
     return frozenset(
         {transition(declared) for chart in CHARTS for declared in chart.transitions}
         | {f"input {kind.__name__}" for kind in Input.__args__}
@@ -34,9 +35,9 @@ def possible() -> frozenset[str]:
 
 
 def _decisions(file: Path) -> set[str]:
-    """Return the decisions that a source file makes in calls of the form ``turn.decide(event,
-    replica, because, invariant)``."""
-    found: set[str] = set()
+    """Return the path names of the decisions that a source file makes, by finding the calls
+    ``turn.decide(event, replica, because, invariant)`` with a literal event and invariant."""
+    names: set[str] = set()
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
         if not (
             isinstance(node, ast.Call)
@@ -46,8 +47,8 @@ def _decisions(file: Path) -> set[str]:
             continue
         event, invariant = (_literal(node.args[i]) if i < len(node.args) else "" for i in (0, 3))
         if event is not None and invariant is not None:
-            found.add(decision(event, invariant))
-    return found
+            names.add(decision(event, invariant))
+    return names
 
 
 def _literal(node: ast.expr) -> str | None:

@@ -45,9 +45,9 @@ from sim.search.workers import Verdict
 from sim.violation import place
 from sim.world.trace import NoTrace
 
-SHOWN_EVERY: Final = 2.0
+PROGRESS_EVERY: Final = 2.0
 """The time between two lines of progress, in seconds."""
-SHRUNK: Final = 5
+MAX_SHRUNK: Final = 5
 """How many failures of one search are shrunk. There is a limit because shrinking a failure takes
 minutes, and one bug may cause many failures."""
 
@@ -71,12 +71,13 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "pauses": pauses.scenario,
     "balancing": balancing.scenario,
 }
-"""The profiles that choose their own number of nodes."""
+"""The name of each profile that chooses its own number of nodes → its function from a seed to a
+scenario."""
 SIZED: Final = ("mixed", "cluster", "creations")
 """The profiles for which the command line can set the number of nodes."""
 IN_TURN: Final = (*SIZED, *GENERATORS)
-"""The profiles through which the profile ``all`` cycles, one seed at a time. ``make seeds`` runs
-``all``."""
+"""The profiles through which the profile ``all`` cycles: each seed uses the next one. ``make
+seeds`` runs ``all``."""
 PROFILES: Final = ("all", "one", *IN_TURN)
 
 
@@ -116,15 +117,17 @@ Chosen = Callable[[int], Scenario]
 
 
 def run_seed(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
-    """Run the scenario of one seed. With ``covering``, also count the rare paths that it takes."""
+    """Play the scenario that ``chosen`` generates for this seed, and return its verdict. With
+    ``covering``, also count the paths that the run takes, for the coverage report."""
     paths: Counter[str] | None = Counter() if covering else None
     outcome = play(chosen(seed), trace=NoTrace(), paths=paths)
     return Verdict(seed, outcome.failure, outcome.events, dict(paths or {}))
 
 
 @define
-class Found:
-    """The result of a search so far."""
+class SearchResult:
+    """The progress and the results of a search so far. ``wanted`` is the number of seeds to run,
+    and ``done`` the number that have finished."""
 
     wanted: int
     done: int = 0
@@ -174,31 +177,31 @@ def run(
     echo: Callable[[str], None],
     chosen: Chosen = scenario,
     covering: bool = False,
-) -> Found:
+) -> SearchResult:
     """Run all seeds in ``jobs`` processes, and save the failing scenarios in the folder ``save``.
-    The first :data:`SHRUNK` of them are then shrunk. After Ctrl-C, the result so far is
+    The first :data:`MAX_SHRUNK` of them are then shrunk. After Ctrl-C, the result so far is
     returned."""
-    found = Found(len(seeds))
-    shown = found.begun
+    result = SearchResult(len(seeds))
+    shown_at = result.begun
     verdicts = workers.run_all(partial(run_seed, chosen=chosen, covering=covering), seeds, jobs)
     try:
         for verdict in verdicts:
-            found.add(verdict)
+            result.add(verdict)
             if verdict.why:
-                echo(_replay(verdict, chosen, save))
-            if time.monotonic() - shown > SHOWN_EVERY:
-                shown = time.monotonic()
-                echo(found.so_far())
-        # Skip the failures without events. Such a run has hung or crashed the simulator, and
+                echo(_save_failure(verdict, chosen, save))
+            if time.monotonic() - shown_at > PROGRESS_EVERY:
+                shown_at = time.monotonic()
+                echo(result.so_far())
+        # Do not shrink a failure that has no events. Its run has hung or crashed the simulator, and
         # shrinking it would do the same to this process.
-        for verdict in [failure for failure in found.failures if failure.events][:SHRUNK]:
+        for verdict in [failure for failure in result.failures if failure.events][:MAX_SHRUNK]:
             _shrink(verdict.seed, chosen, save, echo)
     except KeyboardInterrupt:
-        found.interrupted = True
+        result.interrupted = True
     finally:
         verdicts.close()
-    echo(found.summary())
-    return found
+    echo(result.summary())
+    return result
 
 
 def _file(save: Path, seed: int) -> Path:
@@ -212,7 +215,7 @@ def _shrink(seed: int, chosen: Chosen, save: Path, echo: Callable[[str], None]) 
     echo(f"  shrunk: python -m sim scenario {_file(save, seed)}")
 
 
-def _replay(verdict: Verdict, chosen: Chosen, save: Path) -> str:
+def _save_failure(verdict: Verdict, chosen: Chosen, save: Path) -> str:
     """Save the scenario of a failing seed. Return a message that says what happened and how to
     replay it."""
     failure = f"seed {verdict.seed}: {verdict.why}"

@@ -20,23 +20,25 @@ from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 from sim.world.trace import NoTrace
 
 PLAYS: Final = 500
-"""The default limit on the number of runs. That many runs take a minute or two."""
+"""How many times a shrink may play a scenario by default. That many runs take a minute or two."""
 
 Echo = Callable[[str], None]
 
 
-ENDS: Final = re.compile(r"does not answer|does not sleep|answers a strong read[^:]*: [\w-]*")
-"""Matches the ways in which a healed world may fail to work. They count as different bugs: a
-database that does not sleep differs from one that does not answer, and each error code differs from
-the others."""
+LIVENESS_FAILURES: Final = re.compile(
+    r"does not answer|does not sleep|answers a strong read[^:]*: [\w-]*"
+)
+"""Matches the part of a liveness violation's text that says how the database failed. Shrinking
+treats these as different bugs: not hibernating, not answering, and each error code of an answer."""
 
 
 def kind_of(outcome: Outcome) -> str:
-    """Return the invariant, exception or expectation that failed, without its details. Return an
-    empty string if none failed."""
+    """Return the name of the invariant or exception, or the text of the expectation, with which a
+    run has failed, or an empty string. Two runs count as failing in the same way if this is
+    equal."""
     if outcome.broken:
-        invariant, _, what = outcome.broken.partition(":")
-        return " ".join([invariant, *ENDS.findall(what)])
+        invariant, _, details = outcome.broken.partition(":")
+        return " ".join([invariant, *LIVENESS_FAILURES.findall(details)])
     return next((finding.text for finding in outcome.findings if not finding.held), "")
 
 
@@ -55,8 +57,9 @@ class Shrinking:
     left: int = PLAYS
 
     def still(self, smaller: Scenario) -> bool:
-        """Run a candidate, and return whether it still fails in the same way. If it does, it
-        becomes ``best``. Once the runs are used up, this always returns False."""
+        """Play the scenario ``smaller``, and return whether it still fails in the same way. If it
+        does, it becomes ``best``. Once all allowed runs are used, this returns False without
+        playing."""
         if smaller == self.best or self.left == 0:
             return False
         self.left -= 1
@@ -83,10 +86,10 @@ def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
     before = None
     while before != work.best and work.left:
         before = work.best
-        _fewer(work, "faults")
-        _fewer(work, "workload")
-        _plainer(work)
-        _say_progress(work)
+        _remove_slices(work, "faults")
+        _remove_slices(work, "workload")
+        _reset_to_defaults(work)
+        _print_progress(work)
     title = f"{scenario.title}, shrunk: {kind}"
     unfired = play(work.best).unfired
     return evolve(
@@ -106,7 +109,7 @@ def _only_fired(scenario: Scenario, unfired: tuple[Fault | Traffic, ...]) -> Sce
     )
 
 
-def _say_progress(work: Shrinking) -> None:
+def _print_progress(work: Shrinking) -> None:
     best = work.best
     work.echo(
         f"… {len(best.faults)} faults, {len(best.workload)} clients, "
@@ -115,9 +118,10 @@ def _say_progress(work: Shrinking) -> None:
     )
 
 
-def _fewer(work: Shrinking, name: str) -> None:
-    """Remove ever smaller slices from the list ``name``, which is ``faults`` or ``workload``. A
-    removal is kept if the scenario still fails."""
+def _remove_slices(work: Shrinking, name: str) -> None:
+    """Try to remove slices from the best scenario's ``faults`` or ``workload``, as ``name`` says,
+    and halve the slices down to single entries. A removal is kept if the scenario still fails in
+    the same way."""
     size = max(1, len(getattr(work.best, name)) // 2)
     while True:
         at = 0
@@ -133,40 +137,46 @@ def _with(scenario: Scenario, name: str, items: tuple[Any, ...]) -> Scenario:
     return evolve(scenario, **{name: items})
 
 
-def _plainer(work: Shrinking) -> None:
-    for smaller in _worlds(work):
+def _reset_to_defaults(work: Shrinking) -> None:
+    """Try to reset the settings of the machines, and each field of each fault and client, to their
+    defaults."""
+    for smaller in _simpler_setups(work):
         work.still(smaller)
     for name in ("faults", "workload"):
         for number in range(len(getattr(work.best, name))):
-            for item in _plain(getattr(work.best, name)[number]):
+            for simplify in _simplifiers(getattr(work.best, name)[number]):
                 items = getattr(work.best, name)
                 work.still(
                     _with(
                         work.best,
                         name,
-                        (*items[:number], item(items[number]), *items[number + 1 :]),
+                        (*items[:number], simplify(items[number]), *items[number + 1 :]),
                     )
                 )
 
 
-def _worlds(work: Shrinking) -> Iterator[Scenario]:
-    """Yield simpler variants of the current best scenario: each resets one setting of the machines,
-    or ends sooner. In between, remove as many nodes as the failure allows."""
-    plain = Machines()
+def _simpler_setups(work: Shrinking) -> Iterator[Scenario]:
+    """Yield simpler variants of the best scenario: each resets one setting of the machines, or ends
+    sooner. As a side effect, also remove as many nodes as possible while the scenario still
+    fails."""
+    defaults = Machines()
     for name in ("skew", "drift", "late", "workers", "stop_timeout"):
-        yield evolve(work.best, machines=evolve(work.best.machines, **{name: getattr(plain, name)}))
-    while (fewer := _one_node_less(work.best)) is not None and work.still(fewer):
+        yield evolve(
+            work.best, machines=evolve(work.best.machines, **{name: getattr(defaults, name)})
+        )
+    while (fewer := _without_last_node(work.best)) is not None and work.still(fewer):
         pass
     for share in (2, 4, 8):
         yield evolve(work.best, lasts=work.best.lasts - work.best.lasts // share)
 
 
-def _one_node_less(scenario: Scenario) -> Scenario | None:
+def _without_last_node(scenario: Scenario) -> Scenario | None:
     """Return the scenario without its last node. Return None if too few nodes would remain, or if a
-    fault, a client, an expectation or a setting of the machines names that node."""
+    fault, a client, an expectation or a setting of the scenario names that node."""
     machines = scenario.machines
     count = machines.count - 1
-    named = {item.node for item in (*scenario.faults, *scenario.workload, *scenario.expect)}
+    items = (*scenario.faults, *scenario.workload, *scenario.expect, *machines.own)
+    named = {item.node for item in items}
     named |= {name for fault in scenario.faults for name in (*fault.side, fault.source)} | {
         *scenario.final_clients,
         *machines.late,
@@ -177,22 +187,23 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
     return evolve(scenario, machines=evolve(machines, count=count, names=machines.names[:-1]))
 
 
-def _plain(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
-    """Return functions that simplify one fault or client. Each resets one field to its default."""
+def _simplifiers(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
+    """Return functions that each take this fault or client, and return a copy in which one field is
+    reset to its default."""
     kept = ("verb", "target", "at", "node", "database", "side", "source", "key", "replicas")
     kept += ("into", "optional")
     fields = [field for field in attrs.fields(type(item)) if field.name not in kept]
-    ways: list[Callable[[Any], Any]] = [
-        _setting(field.name, field.default)
+    simplifiers: list[Callable[[Any], Any]] = [
+        _field_setter(field.name, field.default)
         for field in fields
         if getattr(item, field.name) != field.default
     ]
     if isinstance(item, Traffic) and item.every:
-        ways.insert(0, lambda original: evolve(original, every=0, until=0))
-    return ways
+        simplifiers.insert(0, lambda original: evolve(original, every=0, until=0))
+    return simplifiers
 
 
-def _setting(name: str, value: object) -> Callable[[Any], Any]:
+def _field_setter(name: str, value: object) -> Callable[[Any], Any]:
     if name in ("every", "until"):
         # These two fields are only valid together, so reset both.
         return lambda original: evolve(original, every=0, until=0)

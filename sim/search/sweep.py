@@ -18,6 +18,7 @@ from sim.world.moments import EFFECTS
 from sim.world.trace import Trace
 
 VICTIMS: Final = ("rqlited", "worker", "node")
+"""The kinds of processes that a sweep kills."""
 
 
 def effects(scenario: Scenario) -> list[str]:
@@ -25,7 +26,7 @@ def effects(scenario: Scenario) -> list[str]:
     stands for the commit of all the rows of one step."""
     outcome = play(scenario, trace=Trace(keep=True), until=scenario.end - 1)
     name = scenario.machines.names[0]
-    found: list[str] = []
+    names: list[str] = []
     wrote = False
     for line in outcome.trace.lines:
         if not line.startswith(f"{name} "):
@@ -33,16 +34,16 @@ def effects(scenario: Scenario) -> list[str]:
         kind = line[len(name) + 1]
         text = line[len(name) + 3 :].partition("(")[0]
         if kind == "!" and text in EFFECTS:
-            found.append(text)
+            names.append(text)
         elif kind == "=" and not wrote:
-            found.append("Write")
+            names.append("Write")
         wrote = kind == "="
-    return found
+    return names
 
 
 def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
-    """Return the same scenario, with ``victim`` killed at effect ``number``. Effects count from
-    1."""
+    """Return the scenario with one more fault, which kills the first node's ``victim`` just before
+    that node's ``number``-th effect, counted from 1. The scenario's expectations are dropped."""
     fault = Fault("kill", victim, Moment("", number), back=200 * MILLISECOND)
     # Only the invariants must hold. After the kill, the original expectations may fail and the
     # original moments may never come. The kill is optional too, because the victim may not be

@@ -22,7 +22,8 @@ from attrs import Factory, define, frozen
 from sim.violation import place
 
 TIMEOUT: Final = 300.0
-"""A process that gives no verdict for this many seconds is killed. A seed takes about 0.1 s."""
+"""A process that returns no result for this many seconds counts as hung, and is killed. A seed
+usually takes about 0.1 s."""
 BATCH: Final = 4
 """How many seeds a process gets at once. That is enough to keep it busy, and few enough for all
 processes to finish at about the same time."""
@@ -30,8 +31,9 @@ processes to finish at about the same time."""
 
 @frozen
 class Verdict:
-    """The outcome of one seed. ``why`` is the reason for its failure, and is empty if it passed.
-    ``paths`` counts how often the run took each rare path (``sim.world.paths``)."""
+    """The result of one seed. ``why`` is the reason for its failure, and is empty if it passed.
+    ``events`` is the number of simulated events, and ``paths`` has the counts for the coverage
+    report (``sim.world.paths``)."""
 
     seed: int
     why: str = ""
@@ -152,8 +154,8 @@ def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
 
 
 def _lost(worker: _Worker, timeout: float) -> Verdict:
-    """Return a failure for the seed that a dead or hung process was running. A hung process is
-    killed first."""
+    """Return the failing verdict for the seed that a dead or hung process was running. A hung
+    process is killed first."""
     worker.process.join(1.0)
     code = worker.process.exitcode
     if code is None:

@@ -17,8 +17,9 @@ from protocol.wire.messages import Message
 
 @define
 class Arrow:
-    """One message that one step has sent. Times are in µs. ``at`` is on the sender's clock, and
-    each time in ``arrived`` is on the clock of that receiver."""
+    """One message that a node has sent, with the time of its arrival at each receiver. Times are in
+    µs. ``at`` is on the sender's clock, and each time in ``arrived`` is on the clock of that
+    receiver."""
 
     at: int
     sender: str
@@ -69,7 +70,7 @@ class Arrows:
             under_way = sorted(self._towards(sender, message, receiver), key=lambda sent: sent.at)
             ahead = shifts[receiver] - shifts[sender]
             for at in sorted(times):
-                if place := bisect_right(under_way, at + ahead, key=lambda sent: sent.at):
-                    under_way.pop(place - 1).arrived[receiver] = at
+                if sent_before := bisect_right(under_way, at + ahead, key=lambda sent: sent.at):
+                    under_way.pop(sent_before - 1).arrived[receiver] = at
                 else:
                     yield at, sender, message, receiver

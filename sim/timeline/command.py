@@ -19,22 +19,31 @@ SHORT: Final = 8
 
 
 class TimelineError(Exception):
-    """The page cannot be built or written. The message is meant for the user."""
+    """Raised if the timeline's HTML page cannot be built or written. The message is meant for the
+    user."""
 
 
 def arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "places", nargs="+", type=Path, metavar="RECORDING", help="as for replay; one for each node"
+        "places",
+        nargs="+",
+        type=Path,
+        metavar="RECORDING",
+        help="a .rec file, a directory of them, or a node's data directory; one for each node",
     )
-    parser.add_argument("--html", required=True, type=Path, metavar="FILE", help="the page")
-    parser.add_argument("--database", default="", metavar="APP/NAME", help="only this one")
+    parser.add_argument(
+        "--html", required=True, type=Path, metavar="FILE", help="the HTML file to write"
+    )
+    parser.add_argument(
+        "--database", default="", metavar="APP/NAME", help="show only this database"
+    )
     parser.add_argument(
         "--name",
         nargs=2,
         action="append",
         default=[],
         metavar=("PEER", "NAME"),
-        help="what to call a node; may be repeated",
+        help="show the node with this peer id under this name; may be repeated",
     )
 
 
@@ -52,9 +61,9 @@ def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> P
             raise TimelineError(f"nothing about {database} is recorded there")
         rows = [row for row in rows if row.database == database or not (row.database or row.to)]
     named = sorted((names.get(peer, peer[-SHORT:]), peer) for peer in story.spans)
-    if others := [name for name, peer in named if not story.spans[peer]]:
+    if unrecorded := [name for name, peer in named if not story.spans[peer]]:
         story.notes.append(
-            f"No recording of {', '.join(others)} was given, so only messages are shown there."
+            f"No recording of {', '.join(unrecorded)} was given, so only messages are shown there."
         )
     title = f"What happened to {database}" if database else "What happened"
     text = f"As recorded by {', '.join(name for name, peer in named if story.spans[peer])}."

@@ -5,7 +5,7 @@
 const AT_ONCE = 250;
 // A pause of at least this many µs between two rows gets a row of its own.
 const PAUSE = 2e6;
-// The number of positions at which a track of the overview can mark an event.
+// The overview has a horizontal track for each node, which marks events at this many positions.
 const TICKS = 600;
 
 const part = (id) => document.getElementById(id);
@@ -16,7 +16,7 @@ const span = Math.max(1, (page.rows.at(-1)?.at ?? 0) - first);
 const databases = [...new Set(page.rows.map((row) => row.database))].filter(Boolean).sort();
 // The rows that match the filters.
 let chosen = [];
-// The range of the chosen rows that is on the page.
+// The indexes in `chosen` of the first row on the page, and of the row after the last.
 let [from, until] = [0, 0];
 
 function element(tag, className, ...children) {
@@ -44,7 +44,10 @@ function duration(time) {
   return `${(time / size).toFixed(1)} ${unit}`;
 }
 
-/** Notes in each row how all lanes look before and after it. */
+/**
+ * Stores in each row the state of every node's lane before and after that event: "runs" if the
+ * node runs an rqlited, "up" if only the node itself runs, and "" otherwise.
+ */
 function followLanes(rows) {
   const running = new Map();
   const laneState = (peer) => (running.get(peer)?.size ? "runs" : running.has(peer) ? "up" : "");

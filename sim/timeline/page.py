@@ -33,9 +33,9 @@ class Page:
 
     def html(self) -> str:
         page = self
-        if (more := len(self.rows) - MAX_ROWS) > 0:
-            note = f"The first {more:,} events are left out. Name one database, or fewer files."
-            kept = [*_running(self.rows[:more]), *self.rows[more:]]
+        if (excess := len(self.rows) - MAX_ROWS) > 0:
+            note = f"The first {excess:,} events are left out. Name one database, or fewer files."
+            kept = [*_running(self.rows[:excess]), *self.rows[excess:]]
             page = evolve(self, rows=kept, notes=[*self.notes, note])
         data = json.dumps(asdict(page), separators=(",", ":")).replace("<", "\\u003c")
         html, css, js = (
@@ -46,8 +46,9 @@ class Page:
 
 
 def _running(rows: list[Row]) -> list[Row]:
-    """Return the rows that start the processes that are still running after ``rows``. They are kept
-    when the other rows are left out, because the lanes show which processes run."""
+    """Return those of ``rows`` that show the start of a node or an rqlited which is still running
+    at their end. They are kept when the other rows are omitted, so that the page still shows which
+    processes run."""
     running: dict[str, dict[str, Row]] = {}
     for row in rows:
         here = running.setdefault(row.node, {})

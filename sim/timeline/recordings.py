@@ -29,7 +29,7 @@ def read(places: list[Path]) -> Story:
                 segment = recording.read(path.read_bytes())
                 if (beginning := (segment.header, segment.state)) not in seen:
                     seen.add(beginning)
-                    _take(story, segment, path.stem, newest)
+                    _add_segment(story, segment, path.stem, newest)
             except RecordingError as error:
                 problems.append(f"{path}: {error}")
             except OSError as error:
@@ -42,7 +42,7 @@ def read(places: list[Path]) -> Story:
     return story
 
 
-def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> None:
+def _add_segment(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> None:
     """Add the steps of one segment to the story. ``newest`` maps each node to the name of the last
     segment that was read for it, which shows whether this segment continues that one."""
     header = segment.header

@@ -65,21 +65,23 @@ class Story:
     def no_step_since(self, node: str, at: int) -> bool:
         return self._last.get(node, at) < at
 
-    def step(self, at: int, node: str, given: inputs.Input, output: Effects) -> None:
+    def step(self, at: int, node: str, step_input: inputs.Input, output: Effects) -> None:
         self.spans.setdefault(node, [])
-        match given:
+        match step_input:
             case inputs.Boot():
                 self.end(node)
                 self.add(Row(at, node, "boot", "node starts"))
-            case inputs.Received() if not isinstance(given.message, Heartbeat):
-                self.spans.setdefault(given.sender, [])
-                self._arrows.arrived(at, given.sender, given.message, node)
-                self.database(given.message)
+            case inputs.Received() if not isinstance(step_input.message, Heartbeat):
+                self.spans.setdefault(step_input.sender, [])
+                self._arrows.arrived(at, step_input.sender, step_input.message, node)
+                self.database(step_input.message)
             case inputs.ProcessExited():
-                because = ": ".join(filter(None, (given.cause, given.detail)))
-                self.add(Row(at, node, "exit", "rqlited has ended", self.database(given), because))
+                because = ": ".join(filter(None, (step_input.cause, step_input.detail)))
+                self.add(
+                    Row(at, node, "exit", "rqlited has ended", self.database(step_input), because)
+                )
             case inputs.DatabaseRequest():
-                self.database(given)
+                self.database(step_input)
             case _:
                 pass
         self._last[node] = at
@@ -109,8 +111,8 @@ class Story:
                 self.database(message)
 
     def end(self, node: str) -> None:
-        """Add a row that marks the last recorded step of this node's process, if it has made
-        any."""
+        """Add a row that marks the end of this node's process, at the time of its last recorded
+        step. Does nothing if the process has made no step."""
         if node in self._last:
             self.add(Row(self._last.pop(node), node, "end", "last recorded step of this process"))
 
@@ -155,25 +157,27 @@ class Story:
             if isinstance(entry, Row):
                 rows.append(evolve(entry, at=entry.at + shifts[entry.node]))
             else:
-                rows += self._flight(entry, shifts)
+                rows += self._rows_of_arrow(entry, shifts)
         for row in rows:
             row.database = self._names.get(row.database, row.database)
         return sorted(rows, key=lambda row: row.at)
 
-    def _flight(self, arrow: Arrow, shifts: dict[str, int]) -> Iterator[Row]:
+    def _rows_of_arrow(self, arrow: Arrow, shifts: dict[str, int]) -> Iterator[Row]:
         sent = arrow.at + shifts[arrow.sender]
         outcomes: dict[str, int | str] = {}
         for node in arrow.to or sorted(self.spans.keys() - {arrow.sender}):
-            there = sent - shifts[node]
+            sent_on_its_clock = sent - shifts[node]
             if node in arrow.arrived:
-                took = outcomes[node] = arrow.arrived[node] - there
+                took = outcomes[node] = arrow.arrived[node] - sent_on_its_clock
                 if took > LATE:
                     # Put the row one µs earlier, so that it comes before the rows that the message
                     # caused.
                     late = sent + took - 1, arrow.sender, arrow.message
                     yield self._message(*late, {node: took}, "arrives late")
             else:
-                recorded = any(first <= there <= last - LATE for first, last in self.spans[node])
+                recorded = any(
+                    first <= sent_on_its_clock <= last - LATE for first, last in self.spans[node]
+                )
                 outcomes[node] = "lost" if recorded else "unknown"
         yield self._message(sent, arrow.sender, arrow.message, outcomes)
 

@@ -11,7 +11,9 @@ from typing import Final
 from sim.world.query import Query
 
 Source = tuple[str, int]
+"""The incarnation and the generation of the database that has answered a query."""
 FIRST: Final[Source] = ("", 1)
+"""The default source: an unnamed incarnation in its first generation."""
 
 
 class Answers(ABC):
@@ -24,7 +26,9 @@ class Answers(ABC):
         self.sent: set[int] = set()
         """Every value that a client has tried to write."""
         self.acknowledged = 0
+        """The number of writes that were acknowledged to a client."""
         self.answered = 0
+        """The number of queries, both reads and writes, that have succeeded."""
         self.begun: list[int] = []
         """The time at which each query began."""
         self.waits: list[tuple[int, int]] = []
@@ -52,20 +56,20 @@ class Answers(ABC):
         ended: int | None = None,
         source: Source = FIRST,
     ) -> None:
-        """Check a read that began at ``begun`` and saw the first ``count`` of ``rows``. For a
-        strong read, ``ended`` is the time at which it ended. For other reads it is None."""
+        """Check the result of a read, which is the first ``count`` of ``rows``. The read began at
+        the time ``begun``. ``ended`` is the end time of a strong read, and None for other reads."""
 
     @abstractmethod
     def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
-        """Check a read of a sealed copy, which claims to have every write that was acknowledged
-        before ``as_of``."""
+        """Check the ``rows`` that a read got from a hibernating database's sealed copy. They must
+        include every write that was acknowledged before the time ``as_of``."""
 
     @abstractmethod
     def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:
-        """Check a read that required current data, and saw ``count`` rows of a sealed copy
-        (P35)."""
+        """Check that a read of a sealed copy was as current as a strong read (P35). The read saw
+        ``count`` rows, and ran from the time ``begun`` to ``ended``."""
 
-    # What operators report.
+    # Drops that operators request.
 
     @abstractmethod
     def dropping(self, incarnation: str) -> None:
@@ -84,7 +88,8 @@ class Answers(ABC):
     @property
     @abstractmethod
     def exists(self) -> bool:
-        """Whether a query has succeeded since the last drop, so that the name has a database."""
+        """Whether a query has succeeded since the last drop, which proves that a database of this
+        name exists."""
 
     @property
     @abstractmethod

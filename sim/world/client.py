@@ -17,10 +17,10 @@ from sim.world.environment import Environment
 from sim.world.machine import Machine
 from sim.world.query import Query
 
-NOTABLE: Final = 100_000
-"""Queries slower than this, in µs, appear in a scenario's output."""
-_WAY_FROM: Final = timings.TO_GATEWAY[0]
-_WAY_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
+SLOW_QUERY: Final = 100_000
+"""A query that takes at least this many µs is listed in a scenario's output."""
+_LATENCY_MIN: Final = timings.TO_GATEWAY[0]
+_LATENCY_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
 
 class Client:
@@ -49,7 +49,7 @@ class Client:
         self._after = world.schedule.after
         self._rng = world.streams["clients"]
         self._random = self._rng.random
-        self._note = world.trace.note
+        self._trace_line = world.trace.note
 
     def send(
         self,
@@ -59,11 +59,11 @@ class Client:
         cold: bool = False,
     ) -> Query:
         """Send one query through the gateway. See :class:`Query` for the arguments."""
-        query = self._query(writes, strong, lasts, cold and not writes)
-        self._after(_WAY_FROM + int(self._random() * _WAY_SPAN), self._connect, query)
+        query = self._new_query(writes, strong, lasts, cold and not writes)
+        self._after(_LATENCY_MIN + int(self._random() * _LATENCY_SPAN), self._connect, query)
         return query
 
-    def _query(self, writes: bool, strong: bool, lasts: int, cold: bool = False) -> Query:
+    def _new_query(self, writes: bool, strong: bool, lasts: int, cold: bool = False) -> Query:
         world = self._world
         world.queries += 1
         value = 0
@@ -76,6 +76,8 @@ class Client:
         return Query(self, world.queries, value, strong, lasts, now, cold)
 
     def _connect(self, query: Query) -> None:
+        """Hand the query to a worker of the current gateway. If no worker accepts connections, try
+        again later, until the query times out."""
         workers = self.gateway.accepting
         if not workers:
             if query.begun + timings.CLIENT_TIMEOUT < self._schedule.now:
@@ -95,10 +97,10 @@ class Client:
 
     def ended(self, query: Query, rows: list[int], count: int) -> None:
         """Record the end of a query, and check its answer against all earlier answers. A query that
-        failed or was slow is also added to the story."""
+        failed or was slow is also added to the story, which is the run's readable log."""
         now = self._schedule.now
         verdict = query.verdict
-        self._note(f"{query.number} ? {now} {verdict} {count}")
+        self._trace_line(f"{query.number} ? {now} {verdict} {count}")
         history = self.history
         waited = now - query.begun
         if verdict == "ok":
@@ -116,10 +118,10 @@ class Client:
             else:
                 ended = now if query.strong else None
                 history.saw(rows, count, query.begun, ended, source)
-            if waited < NOTABLE:
+            if waited < SLOW_QUERY:
                 return
         else:
             history.failed.append((now, query))
-        what = "a write" if query.value else "a read"
-        event = f"{what} was answered" if verdict == "ok" else f"{what} got: {verdict}"
+        kind = "a write" if query.value else "a read"
+        event = f"{kind} was answered" if verdict == "ok" else f"{kind} got: {verdict}"
         self._world.noticed(self.machine.name, self.internal, event, query.detail, waited)

@@ -28,7 +28,8 @@ step of that node's engine."""
 
 @frozen
 class StoryLine:
-    """One line of the story: what happened, when (µs), where, why, and under which invariant."""
+    """One line of a run's readable log: at the time ``at`` (µs), ``event`` happened to ``database``
+    on ``node``. ``because`` is the reason, and ``invariant`` the rule that a decision cites."""
 
     at: int
     node: str
@@ -59,16 +60,19 @@ class Environment:
         makes."""
         self.on_step: list[OnStep] = []
         self.paths = paths
-        """How often each rare path was taken (``sim.world.paths``), when a search counts them."""
+        """How often the run has taken each path (``sim.world.paths``), for the coverage report.
+        This is None if coverage is not counted."""
         self.queries = 0
+        """The number of queries that clients have sent so far."""
         self.values = 0
-        """How many queries were sent, and how many unique values were written."""
+        """The number of writes that clients have sent so far. Each write inserts its own number."""
         self.on_command_done: dict[int, Callable[[bool], None]] = {}
         """The request number of an operator's command → a callback that gets whether it
         succeeded."""
         self._keep_story = keep_story
 
     def decided(self, node: str, decision: Decision) -> None:
+        """Record a decision of this node's engine in the story and in the coverage counts."""
         if self.on_decision is not None:
             self.on_decision(node, decision)
         if self.paths is not None:
@@ -94,7 +98,7 @@ class Environment:
             )
 
     def noticed(self, node: str, database: str, event: str, detail: str, waited: int) -> None:
-        """Add to the story that a client waited long, or got no answer."""
+        """Add to the story that a client's query was slow or has failed, after ``waited`` µs."""
         if self._keep_story:
             fields = (("waited_ms", waited // 1000),)
             self.story.append(

@@ -25,6 +25,7 @@ from sim.world.site import NodeHandle, Site
 from sim.world.worker import Worker
 
 SNAPSHOT_TIMEOUT: Final = 10_000_000
+"""A snapshot that has not ended after this many µs is reported as failed."""
 
 
 LOG_POLL: Final = 5_000_000
@@ -32,32 +33,36 @@ LOG_POLL: Final = 5_000_000
 LONG_LOG: Final = 20
 """A database is due for a snapshot once its log has this many new rows. The number is small, so
 that a scenario reaches it."""
-LONGER: Final = 4
-"""A replica that has skipped a statement delays its snapshot by this factor, because the snapshot
-makes the loss permanent."""
+SNAPSHOT_DELAY_FACTOR: Final = 4
+"""If a replica has skipped a statement, its log must be this many times longer before a snapshot is
+due, because the snapshot makes the loss permanent."""
 
 
 class Executor:
-    """Executes the effects of one node process, with one method for each, and ends with it."""
+    """Executes the effects of one node process, with one method for each kind of effect. A node
+    that restarts gets a new executor."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
         self.machine = machine
         self.workers: dict[int, Worker] = {}
-        """The workers that have joined the node."""
+        """The gateway workers that have connected to this node process, by their numbers."""
         self.runs: dict[str, tuple[int, Rqlited]] = {}
         """Incarnation → the number of its current run, and the process. The entry stays until the
         node has observed the exit of that process."""
         self.requests: dict[int, tuple[int, int]] = {}
-        """Pending request → (its worker, or 0 for an operator; when it arrived)."""
+        """The id of each request that the engine has yet to answer → the number of the requesting
+        worker (0 for an operator), and the time at which the request arrived."""
         self._node = node
         self._feed = node.feed
         self._schedule = machine.schedule
         self._rng = machine.streams["node"]
-        self._down_at: dict[int, int] = {}
+        self._last_arrival: dict[int, int] = {}
+        """A worker's number → when the newest message to that worker arrives. No later message
+        arrives earlier."""
         self._probes: set[int] = set()
         self._removals: set[tuple[str, int]] = set()
         self._snapshots: set[int] = set()
-        self._taken = 0
+        self._snapshot_count = 0
         self._bootstraps: dict[str, Start] = {}
         self._files = SealedFiles(machine, node)
         self.histories = Histories(machine, node)
@@ -70,9 +75,9 @@ class Executor:
             if worker.alive
         )
         store = self._node.engine.state.store
-        runs = action.incarnation in self.runs
-        runs = runs or action.incarnation in self._bootstraps
-        self.machine.checks.starts(self.machine, store, action, readers, runs)
+        is_running = action.incarnation in self.runs
+        is_running = is_running or action.incarnation in self._bootstraps
+        self.machine.checks.starts(self.machine, store, action, readers, is_running)
         if action.mode == "bootstrap":
             self._bootstraps[action.incarnation] = action
             took = between(self._rng, timings.BOOTSTRAP) * self.machine.disk.slowness
@@ -91,17 +96,17 @@ class Executor:
         if rqlited.directory.pid == rqlited.pid:
             rqlited.directory.retained = retained
         if rqlited.restores_until:
-            self._schedule.after(timings.PROGRESS, self._progress, rqlited)
+            self._schedule.after(timings.PROGRESS, self._report_progress, rqlited)
 
     def _bootstrap(self, start: Start) -> None:
-        """Write the directory from which a member first starts. A bootstrap runs inside the node's
-        process, which may die before the engine learns of the directory."""
+        """Write the Raft directory from which a member first starts. The engine learns of the
+        result a moment later, so the node may die in between."""
         if not self._node.alive or self._bootstraps.get(start.incarnation) is not start:
             return
-        who = start.internal, start.incarnation, start.generation
+        identity = start.internal, start.incarnation, start.generation
         if start.generation.origin.history:
-            self.histories.fetch_now(effects.Fetch(0, *who, start.sources))
-        self.histories.begin(*who)
+            self.histories.fetch_now(effects.Fetch(0, *identity, start.sources))
+        self.histories.begin(*identity)
         cause, detail = bootstrap(self.machine.world.groups, self.machine.host, start)
         took = between(self._rng, timings.EXIT_SEEN)
         self._schedule.after(took, self._bootstrap_ended, start, cause, detail)
@@ -111,16 +116,17 @@ class Executor:
             del self._bootstraps[start.incarnation]
             self._feed(inputs.ProcessExited, start.incarnation, start.run, None, cause, detail)
 
-    def _progress(self, rqlited: Rqlited) -> None:
+    def _report_progress(self, rqlited: Rqlited) -> None:
+        """Report to the engine periodically that a slow start is still making progress."""
         if self._node.alive and rqlited.alive and self._schedule.now <= rqlited.restores_until:
-            self._schedule.after(timings.PROGRESS, self._progress, rqlited)
+            self._schedule.after(timings.PROGRESS, self._report_progress, rqlited)
             if not rqlited.paused:
                 self._feed(inputs.StartProgressed, rqlited.start.incarnation, rqlited.start.run)
 
     def check_restore(self, action: effects.CheckRestore) -> None:
         _, rqlited = self.runs.get(action.incarnation, (0, None))
-        found = rqlited is not None and self._files.restoring(rqlited, action.seal)
-        outcome = (action.incarnation, action.requester, action.number, found)
+        is_restoring = rqlited is not None and self._files.restoring(rqlited, action.seal)
+        outcome = (action.incarnation, action.requester, action.number, is_restoring)
         self._schedule.after(1, self._feed, inputs.RestoreChecked, *outcome)
 
     def waking(self, action: effects.ExtendWake) -> None:
@@ -134,11 +140,14 @@ class Executor:
         self._feed(inputs.LeaderChanged, start.incarnation, start.run, member.known_leader)
 
     def campaign(self, action: effects.Campaign) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
-            # A second process under the leader's peer id says that it does not lead (P63).
+            # ``transfer`` exempts a campaign from the check that no stable leader is deposed. One
+            # reason is a second process under the leader's peer id, which reports that it does not
+            # lead (P63).
             has_twin = any(site.duplicated for site in self.machine.sites.values())
-            # A successor may replace an unhealthy leader of which it has not heard yet.
+            # A campaign may also depose an unhealthy leader, even one that this member does not
+            # know as its leader yet.
             leader = rqlited.group.leader if rqlited.group is not None else None
             peer = leader.start.node_id.partition(".")[0] if leader is not None else ""
             state = self._node.engine.state
@@ -150,8 +159,8 @@ class Executor:
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
 
     def _is_handed_over(self, incarnation: str, leader: str) -> bool:
-        """Return whether the leader has requested this campaign, and admits no query. Only a
-        forced handover may leave queries running."""
+        """Return whether the node ``leader`` is handing its leadership of this database over to
+        this node. All its queries must have finished, unless the handover is forced."""
         replica = self._node.engine.state.replicas.get(incarnation)
         election = replica.process.election if replica is not None else None
         site = self.machine.sites.get(leader)
@@ -164,21 +173,21 @@ class Executor:
         self._pauses.check_leader(action)
 
     def check_followers(self, action: effects.CheckFollowers) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             self._pauses.check_followers(action, rqlited)
 
     def step_down(self, action: effects.StepDown) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             self._pauses.step_down(rqlited)
 
     def depose(self, action: effects.Depose) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             self._pauses.depose(action, rqlited)
 
     def _ready(self, rqlited: Rqlited) -> None:
         start = rqlited.start
         rqlited.directory.retained = None
-        self._schedule.after(LOG_POLL, self._shorten, rqlited)
+        self._schedule.after(LOG_POLL, self._snapshot_long_log, rqlited)
         self._feed(
             inputs.ProcessReady,
             start.incarnation,
@@ -199,30 +208,34 @@ class Executor:
         start = rqlited.start
         if self.runs.get(start.incarnation, (0, None))[1] is rqlited:
             del self.runs[start.incarnation]
-        empty = rqlited.directory.wal_empty
-        self._feed(inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, empty)
+        wal_empty = rqlited.directory.wal_empty
+        self._feed(
+            inputs.ProcessExited, start.incarnation, start.run, code, cause, detail, wal_empty
+        )
 
-    def _run(self, incarnation: str, run: int) -> Rqlited | None:
+    def _live_process(self, incarnation: str, run: int) -> Rqlited | None:
+        """Return the incarnation's rqlited if it is alive and belongs to this run, or else None."""
         current, rqlited = self.runs.get(incarnation, (0, None))
         return rqlited if current == run and rqlited is not None and rqlited.alive else None
 
     def pause(self, action: effects.Pause) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             rqlited.rest(stops=action.stops)
 
     def resume(self, action: effects.Resume) -> None:
-        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+        if (rqlited := self._live_process(action.incarnation, action.run)) is not None:
             rqlited.use()
 
     def probe(self, action: effects.Probe) -> None:
-        rqlited = self._run(action.incarnation, action.run)
+        rqlited = self._live_process(action.incarnation, action.run)
         probe = (action, rqlited)
         self._probes.add(action.token)
         if rqlited is None:
             self._schedule.after(1, self._probed, probe, "refused", [], 0)
             return
         if rqlited.unused and not action.strong:
-            # A real node remembers the status, and resumes the process only for its first probe.
+            # A real node answers from the status that it has cached, so a probe does not resume an
+            # unused process.
             self._schedule.after(1, self._probed, probe, "ok", [], 0)
             return
         if rqlited.replicated and not action.strong:
@@ -243,18 +256,19 @@ class Executor:
             # The probe has timed out, or was answered already.
             return
         self._probes.discard(action.token)
-        who = (action.incarnation, action.run, action.token)
+        identity = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
-            seen = (rqlited.applied, rqlited.leader, rqlited.voters)
+            status = (rqlited.applied, rqlited.leader, rqlited.voters)
             file_bytes = self.machine.settings.file_bytes
-            self._feed(inputs.Probed, *who, True, *seen, "", 0, file_bytes)
+            self._feed(inputs.Probed, *identity, True, *status, "", 0, file_bytes)
         else:
-            self._feed(inputs.Probed, *who, False, 0, False, (), outcome)
+            self._feed(inputs.Probed, *identity, False, 0, False, (), outcome)
 
     def remove_voters(self, action: effects.RemoveVoters) -> None:
-        """Remove voters as the runtime does: only as the leader, only with a majority of the voters
-        that are left, and with a strong read afterwards."""
-        rqlited = self._run(action.incarnation, action.run)
+        """Remove voters from the Raft configuration, and confirm that with a strong read. As on a
+        real node, this fails unless the local rqlited leads and reaches a majority of the remaining
+        voters."""
+        rqlited = self._live_process(action.incarnation, action.run)
         removal = (action, rqlited)
         took = between(self._rng, timings.WEAK_READ)
         self._schedule.after(took, self._remove, removal)
@@ -288,12 +302,12 @@ class Executor:
         self._removals.discard((action.incarnation, action.epoch))
         ok = outcome == "ok" and rqlited is not None
         applied = rqlited.applied if ok and rqlited is not None else 0
-        who = (action.incarnation, action.run, action.epoch)
-        self._feed(inputs.VotersRemoved, *who, ok, applied, "" if ok else outcome)
+        identity = (action.incarnation, action.run, action.epoch)
+        self._feed(inputs.VotersRemoved, *identity, ok, applied, "" if ok else outcome)
 
     def snapshot(self, action: effects.Snapshot) -> None:
-        rqlited = self._run(action.incarnation, action.run)
-        key = self._taken = self._taken + 1
+        rqlited = self._live_process(action.incarnation, action.run)
+        key = self._snapshot_count = self._snapshot_count + 1
         self._snapshots.add(key)
         if rqlited is None:
             self._schedule.after(1, self._snapshotted, action, key, False, 0)
@@ -316,24 +330,25 @@ class Executor:
         if directory is not None:
             directory.whole = True
 
-    def _shorten(self, rqlited: Rqlited) -> None:
-        """Poll the log, and take a snapshot once it is long, even during reads. The real node waits
-        for a better moment."""
+    def _snapshot_long_log(self, rqlited: Rqlited) -> None:
+        """Check the length of an rqlited's log periodically, and take a snapshot once the log is
+        long. The model does so even while reads are running, whereas a real node waits for a better
+        moment."""
         if not (self._node.alive and rqlited.alive):
             return
         directory = rqlited.directory
-        # Wait longer if statements were skipped, because the log still has them, and a replay can
-        # repair the replica (P38).
-        long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
-        due = len(directory.values) - directory.snapshot >= long
+        # Delay the snapshot if the replica has skipped statements. The log still has them, so a
+        # replay can repair the replica (P38).
+        threshold = SNAPSHOT_DELAY_FACTOR * LONG_LOG if directory.skipped else LONG_LOG
+        due = len(directory.values) - directory.snapshot >= threshold
         if due and not rqlited.stop_reason:
             rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
             )
-        self._schedule.after(LOG_POLL, self._shorten, rqlited)
+        self._schedule.after(LOG_POLL, self._snapshot_long_log, rqlited)
 
     def contents(self, action: effects.Contents) -> None:
-        rqlited = self._run(action.incarnation, action.run)
+        rqlited = self._live_process(action.incarnation, action.run)
         if rqlited is not None:
             rqlited.use()
         took = between(self._rng, timings.READ_CONTENTS)
@@ -342,15 +357,24 @@ class Executor:
         )
 
     def _read_contents(
-        self, action: effects.Contents, rqlited: Rqlited | None, before: int | None
+        self, action: effects.Contents, rqlited: Rqlited | None, applied_before: int | None
     ) -> None:
-        who = (action.incarnation, action.run)
-        if rqlited is None or not rqlited.alive or rqlited.paused or rqlited.applied != before:
+        identity = (action.incarnation, action.run)
+        if (
+            rqlited is None
+            or not rqlited.alive
+            or rqlited.paused
+            or rqlited.applied != applied_before
+        ):
             self._feed(
-                inputs.ContentsRead, *who, 0, b"", "it ended, or something was written meanwhile"
+                inputs.ContentsRead,
+                *identity,
+                0,
+                b"",
+                "it ended, or something was written meanwhile",
             )
         else:
-            self._feed(inputs.ContentsRead, *who, before, rqlited.directory.contents())
+            self._feed(inputs.ContentsRead, *identity, applied_before, rqlited.directory.contents())
 
     def keep_copy(self, action: effects.KeepCopy) -> None:
         self._files.keep(action)
@@ -359,7 +383,7 @@ class Executor:
         if (start := self._bootstraps.get(action.incarnation)) and start.run == action.run:
             took = between(self._rng, timings.EXIT_SEEN)
             self._schedule.after(took, self._bootstrap_ended, start, "killed")
-        rqlited = self._run(action.incarnation, action.run)
+        rqlited = self._live_process(action.incarnation, action.run)
         if rqlited is None:
             return
         state = self._node.engine.state
@@ -409,8 +433,10 @@ class Executor:
             self._take_request(action.request)
             text = f"{action.problem}: {action.detail}" if action.problem else action.detail
             self.machine.world.note(self.machine.name, "", "the operator is answered", text)
-            if (wait := self.machine.world.on_command_done.pop(action.request, None)) is not None:
-                wait(action.problem is None)
+            if (
+                on_done := self.machine.world.on_command_done.pop(action.request, None)
+            ) is not None:
+                on_done(action.problem is None)
             return
         worker = self.workers.get(self._take_request(action.request))
         if worker is not None:
@@ -423,8 +449,9 @@ class Executor:
             )
 
     def halt(self, action: effects.Halt) -> None:
-        """End the node's process after this step, as SIGTERM would. The node is not restarted on
-        this disk."""
+        """Stop the node's process after this step, as SIGTERM would, and keep it stopped. If it
+        halts because its disk was rolled back, the machine is restarted with an empty disk
+        instead."""
         self.machine.world.note(self.machine.name, "", "node stops", action.reason)
         if not action.rolled_back:
             self._schedule.after(1, self.machine.halt_node, self._node)
@@ -460,22 +487,29 @@ class Executor:
             action = effects.SealedCopy(action.worker, action.app, action.name)
         worker.deliver(worker.on_sealed, self._arrival(worker), action)
         if action.incarnation and not action.open:
-            self._schedule.after(between(self._rng, timings.REVOKE), self._revoked, worker, action)
+            self._schedule.after(
+                between(self._rng, timings.REVOKE), self._enforce_revocation, worker, action
+            )
 
-    def _revoked(self, worker: Worker, copy: effects.SealedCopy) -> None:
+    def _enforce_revocation(self, worker: Worker, copy: effects.SealedCopy) -> None:
+        """Kill a worker that has not closed this sealed copy in time after its permit was
+        revoked."""
         if self._node.alive and worker.alive and not worker.sealed.closed(copy):
             worker.die()
 
     def _take_request(self, request: int) -> int:
-        """Remove a pending request, and return its worker."""
+        """Remove a pending request, and return the number of the worker that made it (0 for an
+        operator). Raises Violation if the request is not pending."""
         entry = self.requests.pop(request, None)
         if entry is None:
             raise Violation("one-response", f"request {request} was answered twice, or never made")
         return entry[0]
 
     def _arrival(self, worker: Worker, rng: Random | None = None) -> int:
+        """Return the time at which a message that is sent now reaches this worker. Messages to one
+        worker arrive in order."""
         at = self._schedule.now + between(rng or self._rng, timings.CHANNEL)
-        at = self._down_at[worker.number] = max(self._down_at.get(worker.number, 0), at)
+        at = self._last_arrival[worker.number] = max(self._last_arrival.get(worker.number, 0), at)
         return at
 
 

@@ -25,16 +25,18 @@ from sim.world.query import Query, Verdict
 from sim.world.site import Site
 
 Database = tuple[str, str]
-NOT_ENTERED: Final = ("not-a-member", "stopping")
-"""A member's gateway answers with one of these problems when it cannot serve the database."""
+CANNOT_SERVE: Final = ("not-a-member", "stopping")
+"""The error codes with which a member's gateway rejects a query that it has not run, because it
+cannot serve the database. The query then goes to the next member."""
 UNREACHABLE: Final = "no gateway of a member can be reached"
 NOT_LEADING: Final = "not-leading"
-"""A member's gateway answers with this problem when the query has passed its gate, but the member
-cannot run it."""
+"""The error code with which a member's gateway rejects a query that it has admitted but cannot run,
+because its rqlited is not the leader."""
 
 
 class ForwardedQuery(Query):
-    """A query at a member's gateway, on behalf of ``original``, which waits at another node."""
+    """The copy of a query that was sent to the gateway of ``member``, while ``original`` waits at
+    the forwarding node. ``others`` are the peers to try next if this member does not run it."""
 
     __slots__ = ("member", "origin", "original", "others", "relays")
 
@@ -69,57 +71,62 @@ class ForwardedQuery(Query):
 
 
 @frozen
-class Known:
-    """A cached route: the members that serve a database, and when the entry expires."""
+class CachedRoute:
+    """A cached route: the members that serve a database, and the time until which the entry is
+    valid."""
 
     hops: tuple[effects.Hop, ...]
     until: int
 
 
 class Hops:
-    """The queries that one gateway worker sends to other nodes' gateways."""
+    """The part of a gateway worker that forwards queries to other nodes' gateways, and caches the
+    routes to them."""
 
     def __init__(self, worker: Gateway, machine: Site) -> None:
         self._worker = worker
         self._machine = machine
         self._schedule = machine.schedule
         self._rng = machine.streams["hops"]
-        self._known: dict[Database, Known] = {}
-        self._members: dict[Database, Known] = {}
+        self._routes: dict[Database, CachedRoute] = {}
+        """The cached routes of the databases that this node does not serve itself."""
+        self._members: dict[Database, CachedRoute] = {}
         """The cached routes to the other members of databases that have a replica here. They are
         used for queries that have passed the local gate."""
         self._waiting: dict[Database, list[Query]] = {}
         """The queries that have passed the local gate, and wait for the node to report the other
         members."""
         self._leaders: dict[Database, str] = {}
+        """Database → the peer that has last answered a query as its leader."""
         self._stand_ins: dict[Database, tuple[str, int]] = {}
         """Database → the follower that runs its queries in place of the leader, and until when."""
         self._relays: dict[Database, tuple[str, int]] = {}
         """Database → the follower that relays its queries to the leader, and until when."""
         self._avoided: dict[str, int] = {}
-        """Peer → until when its gateway is tried last, because it failed or could not be connected
-        to."""
-        self._away: dict[Query, ForwardedQuery | None] = {}
+        """Peer → the time until which its gateway is tried after all others, because a query or a
+        connection to it has failed."""
+        self._in_flight: dict[Query, ForwardedQuery | None] = {}
         """Each query that is being forwarded → its counterpart at the other gateway, or None while
         the connection is not made yet."""
 
     @property
     def busy(self) -> bool:
-        return bool(self._away)
+        """Whether any query is being forwarded."""
+        return bool(self._in_flight)
 
     def learn(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
         """Cache the members that serve a database, as the node has reported them."""
-        self._known[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
+        self._routes[database] = CachedRoute(hops, self._schedule.now + timings.ROUTE_TTL)
 
     def take(self, query: Query) -> bool:
         """Forward a query if its route is cached. Returns False if the route must be requested from
         the node, or if the query has itself come from another gateway."""
-        known = self._known.get(query.database)
+        known = self._routes.get(query.database)
         if known is None or known.until <= self._schedule.now or query.forwarded:
             return False
         query.followers = ()
         query.at_member = False
-        self._round(query, known.hops)
+        self._begin_round(query, known.hops)
         return True
 
     def search(self, query: Query, follows: bool) -> None:
@@ -132,12 +139,12 @@ class Hops:
         query.followers = (self._machine.peer,) if follows else ()
         known = self._members.get(query.database)
         if known is not None and known.until > self._schedule.now:
-            self._round(query, known.hops)
+            self._begin_round(query, known.hops)
             return
         if query.database not in self._waiting:
             self._worker.request_members(query.database)
         self._waiting.setdefault(query.database, []).append(query)
-        self._schedule.after(timings.DETOUR_AFTER, self._worker.do, self._unanswered, query)
+        self._schedule.after(timings.DETOUR_AFTER, self._worker.do, self._members_timed_out, query)
         if query.searching_since < 0:
             query.searching_since = self._schedule.now
 
@@ -145,17 +152,20 @@ class Hops:
         """Cache the other live members that the node has reported, and forward the queries that
         have waited for them."""
         if hops:
-            self._members[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
+            self._members[database] = CachedRoute(hops, self._schedule.now + timings.ROUTE_TTL)
         for query in self._waiting.pop(database):
-            self._round(query, hops)
+            self._begin_round(query, hops)
 
-    def _unanswered(self, query: Query) -> None:
+    def _members_timed_out(self, query: Query) -> None:
+        """Continue the search without other members, if the node has not reported them in time."""
         waiting = self._waiting.get(query.database, [])
         if query in waiting:
             waiting.remove(query)
-            self._round(query, ())
+            self._begin_round(query, ())
 
-    def _round(self, query: Query, hops: tuple[effects.Hop, ...]) -> None:
+    def _begin_round(self, query: Query, hops: tuple[effects.Hop, ...]) -> None:
+        """Begin one round of attempts to run a query. It goes to the cached stand-in or relay if
+        there is one, and otherwise to the members in ``hops``, the last known leader first."""
         now = self._schedule.now
         avoided = self._avoided
         database = query.database
@@ -169,24 +179,26 @@ class Hops:
         peer, until = self._relays.get(database, ("", 0))
         if until > now and not query.forwarded:
             query.relay = True
-            self._try(query, [peer])
+            self._try_peers(query, [peer])
             return
         leader = self._leaders.get(database)
         peers = [hop.peer for hop in hops]
         peers.sort(key=lambda peer: (avoided.get(peer, 0) > now, peer != leader))
-        self._try(query, peers)
+        self._try_peers(query, peers)
 
     def _stand_in(self, query: Query, peer: str) -> None:
+        """Let the follower ``peer``, which may be this node, run the query in place of the
+        leader."""
         query.stand_in = True
         if peer == self._machine.peer:
             self._worker.submit(query)
         else:
-            self._try(query, [peer])
+            self._try_peers(query, [peer])
 
     def _round_over(self, query: Query, because: str = UNREACHABLE) -> None:
-        """Handle a round in which no member has run the query. The next step is to try the relays,
-        to choose a stand-in, or to begin another round. If none of these is left, the query
-        fails."""
+        """Continue after a round of attempts in which no member has run the query: ask followers to
+        relay it, let a follower run it, or retry after a backoff. If none of these is possible, the
+        query fails."""
         now = self._schedule.now
         database = query.database
         self._members.pop(database, None)
@@ -200,12 +212,12 @@ class Hops:
             query.stand_in = False
             self._stand_ins.pop(database, None)
         elif not query.followers and not query.at_member:
-            self._nowhere(query, because)
+            self._reroute_or_fail(query, because)
             return
         elif query.followers and now >= query.searching_since + timings.DETOUR_AFTER:
             if not relayed and (relays := self._possible_relays(query)):
                 query.relay = True
-                self._try(query, relays)
+                self._try_peers(query, relays)
                 return
             peer = min(query.followers)
             self._stand_ins[database] = (peer, now + timings.STAND_IN_TTL)
@@ -217,16 +229,16 @@ class Hops:
     def _possible_relays(self, query: Query) -> list[str]:
         return [peer for peer in query.followers if peer != self._machine.peer]
 
-    def _try(self, query: Query, peers: list[str], because: str = UNREACHABLE) -> None:
+    def _try_peers(self, query: Query, peers: list[str], because: str = UNREACHABLE) -> None:
         """Connect to the gateway of the first of these peers. If the connection fails, nothing was
         sent, so it is safe to try the next peer."""
         if not peers:
             self._round_over(query, because)
             return
-        self._away[query] = None
+        self._in_flight[query] = None
         self._worker.arm_timeout(query)
         member = self._machine.sites[peers[0]]
-        at = between(self._rng, timings.HOP)
+        latency = between(self._rng, timings.HOP)
         if not self._linked(member) or member.host.gateway_closed:
             self._schedule.after(
                 timings.HOP_CONNECT, self._worker.do, self._connect_failed, query, peers
@@ -235,18 +247,18 @@ class Hops:
         config = self._machine.settings.config
         accepting = [worker for worker in member.accepting if config.fingerprint in worker.trusted]
         if not accepting:
-            self._schedule.after(2 * at, self._worker.do, self._connect_failed, query, peers)
+            self._schedule.after(2 * latency, self._worker.do, self._connect_failed, query, peers)
             return
         worker = accepting[between(self._rng, (0, len(accepting) - 1))]
-        forwarded = self._away[query] = ForwardedQuery(query, self, member, peers[1:])
-        self._schedule.after(at, self._arrive, forwarded, worker)
+        forwarded = self._in_flight[query] = ForwardedQuery(query, self, member, peers[1:])
+        self._schedule.after(latency, self._arrive, forwarded, worker)
 
     def _connect_failed(self, query: Query, peers: list[str]) -> None:
         self._avoid(peers[0])
         # A query that is no longer listed has timed out meanwhile.
-        if query in self._away:
-            del self._away[query]
-            self._try(query, peers[1:])
+        if query in self._in_flight:
+            del self._in_flight[query]
+            self._try_peers(query, peers[1:])
 
     def _avoid(self, peer: str) -> None:
         self._avoided[peer] = self._schedule.now + timings.HOP_AVOID
@@ -263,10 +275,10 @@ class Hops:
     def _linked(self, member: Site) -> bool:
         return self._machine.world.groups.connected(self._machine.host, member.host)
 
-    def _nowhere(self, query: Query, because: str) -> None:
-        """Handle a query that no member of its route has accepted. The route is requested once
-        more, and after that the query fails."""
-        self._known.pop(query.database, None)
+    def _reroute_or_fail(self, query: Query, because: str) -> None:
+        """Handle a query that every member on its route has rejected, or that has reached none. The
+        first time, request a new route from the node. The second time, fail the query."""
+        self._routes.pop(query.database, None)
         if query.rerouted or self._schedule.now >= query.begun + timings.QUERY_TIMEOUT:
             self._worker.reject(query, "problem", f"unavailable: {because}")
         else:
@@ -278,32 +290,32 @@ class Hops:
     ) -> None:
         """Carry the answer of a member's gateway back to this worker, unless the link is cut."""
         if self._linked(forwarded.member):
-            way = between(self._rng, timings.HOP)
+            latency = between(self._rng, timings.HOP)
             self._schedule.after(
-                way, self._worker.do, self._answered, forwarded, verdict, detail, rows, count
+                latency, self._worker.do, self._answered, forwarded, verdict, detail, rows, count
             )
 
     def _answered(
         self, forwarded: ForwardedQuery, verdict: Verdict, detail: str, rows: list[int], count: int
     ) -> None:
         query = forwarded.original
-        if self._away.get(query) is not forwarded:
+        if self._in_flight.get(query) is not forwarded:
             # The query has timed out meanwhile.
             return
-        del self._away[query]
+        del self._in_flight[query]
         query.sealed = forwarded.sealed
         query.incarnation = forwarded.incarnation
         query.generation = forwarded.generation
         peer = forwarded.member.name
         if detail == NOT_LEADING:
             query.followers += (peer,)
-            self._try(query, forwarded.others)
-        elif verdict == "problem" and detail.startswith(NOT_ENTERED):
+            self._try_peers(query, forwarded.others)
+        elif verdict == "problem" and detail.startswith(CANNOT_SERVE):
             self._avoid(peer)
-            self._try(query, forwarded.others, detail)
+            self._try_peers(query, forwarded.others, detail)
         else:
             if verdict != "ok":
-                self._known.pop(query.database, None)
+                self._routes.pop(query.database, None)
                 self._avoid(peer)
             elif query.relay:
                 now = self._schedule.now
@@ -318,18 +330,22 @@ class Hops:
             )
 
     def expire(self, oldest: int) -> None:
-        """Time out the queries that began by ``oldest``, and rearm the timeout for the others."""
-        for query in list(self._away):
+        """Time out the forwarded queries that began at or before the time ``oldest``, and set the
+        worker's timer again for the others."""
+        for query in list(self._in_flight):
             if query.begun > oldest:
                 self._worker.arm_timeout(query)
             else:
-                del self._away[query]
+                del self._in_flight[query]
                 self._worker.reject(query, "timeout", "the member did not answer in time")
 
     def die(self) -> list[Query]:
         """Forget all queries, because the worker has exited. Returns those that were forwarded or
         waited for a route, which will get no response."""
-        away = [*self._away, *(query for queries in self._waiting.values() for query in queries)]
+        unanswered = [
+            *self._in_flight,
+            *(query for queries in self._waiting.values() for query in queries),
+        ]
         self._waiting.clear()
-        self._away.clear()
-        return away
+        self._in_flight.clear()
+        return unanswered

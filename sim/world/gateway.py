@@ -17,10 +17,11 @@ from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.query import Query, Verdict
 
-_FIRST_PAUSE: Final = 20_000
-_LONGEST_PAUSE: Final = 250_000
-"""The exponential backoff, in µs, before a query that has not run is retried, as in the real
-gateway. Meanwhile the gate may change, or rqlited may elect a leader."""
+_FIRST_BACKOFF: Final = 20_000
+"""The first delay, in µs, before a query that has not run is retried. It doubles with each retry,
+as in the real gateway. Meanwhile the gate may change, or rqlited may elect a leader."""
+_LONGEST_BACKOFF: Final = 250_000
+"""The longest delay before a query is retried, in µs."""
 
 
 class Gateway(ABC):
@@ -33,10 +34,11 @@ class Gateway(ABC):
         self.serving = False
         self.paused = False
         self.leased = True
-        """Whether a message from the node has arrived within the lease. Without a lease the worker
-        admits no query, because nobody could close an open gate."""
+        """Whether the worker has had a message from its node within the last ``CHANNEL_LEASE``. If
+        not, it admits no query, because the node could not close an open gate."""
         self.lag: Callable[[], int] = lambda: 0
-        """Returns how slow this worker's node is (µs). That is 0 without ``full_costs``."""
+        """A function that returns how long an iteration of the node's event loop takes, in µs. It
+        returns 0 unless the scenario sets ``full_costs``."""
         self.keys: dict[bytes, bool] = {}
         """SHA-256 of each API key that the worker knows → whether the key is still valid."""
         self.trusted: tuple[bytes, ...] = ()
@@ -45,12 +47,16 @@ class Gateway(ABC):
         self._schedule = host.schedule
         self._rng = rng
         self._feed = feed
-        self._up_at = 0
+        self._last_arrival = 0
+        """The time at which the newest message to the node arrives. No later message arrives
+        earlier."""
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        """The calls that fell due while the worker was paused. They run when it resumes."""
 
     def notify_node(self, kind: type, *fields: object) -> None:
-        at = self._up_at = max(
-            self._up_at, self._schedule.now + between(self._rng, timings.CHANNEL)
+        """Send the node's engine an input of the class ``kind``, with these fields."""
+        at = self._last_arrival = max(
+            self._last_arrival, self._schedule.now + between(self._rng, timings.CHANNEL)
         )
         self._schedule.at(at, self._feed, kind, *fields)
 
@@ -68,6 +74,8 @@ class Gateway(ABC):
         self._host.run(self, timings.QUERY_WORK, self.submit, query)
 
     def do(self, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` in this worker's process, once it has had the CPU time. The
+        call waits while the worker is paused, and is dropped if the worker has exited."""
         self._host.run(self, timings.WORKER_WORK, self._do, call, *arguments)
 
     def _do(self, call: Callable[..., None], *arguments: object) -> None:
@@ -78,29 +86,31 @@ class Gateway(ABC):
 
     @abstractmethod
     def submit(self, query: Query) -> None:
-        """Handle a request that has arrived, or that is tried again."""
+        """Admit, queue, forward or reject a query that has just arrived or is being retried."""
 
     @abstractmethod
     def arm_timeout(self, query: Query) -> None:
-        """Make sure that the query ends after its own timeout, because its answer may never come
-        (R37)."""
+        """Make sure that the worker's timer fires by this query's deadline, so that the query ends
+        even if its answer never comes (R37)."""
 
     @abstractmethod
     def request_members(self, database: tuple[str, str]) -> None:
-        """Request the gateways of the other members of a database that has a replica here."""
+        """Ask the node which other members a database has, so that queries which the local replica
+        cannot run can be forwarded to their gateways."""
 
     @abstractmethod
     def is_drained(self, incarnation: str) -> bool:
-        """Return whether the database's gate is closed for a handover, with no query behind it."""
+        """Return whether this worker has closed the database's gate for a handover of the
+        leadership, and has no query in flight for it."""
 
     def retry(self, query: Query, deadline: int) -> bool:
         """Submit a query again after a backoff. Returns False, and submits nothing, if the backoff
         would last until ``deadline`` or the query's own timeout."""
-        pause = min(_FIRST_PAUSE << min(query.tries, 8), _LONGEST_PAUSE)
+        backoff = min(_FIRST_BACKOFF << min(query.tries, 8), _LONGEST_BACKOFF)
         query.tries += 1
-        if self._schedule.now + pause >= min(deadline, query.begun + timings.QUERY_TIMEOUT):
+        if self._schedule.now + backoff >= min(deadline, query.begun + timings.QUERY_TIMEOUT):
             return False
-        self._schedule.after(pause, self._retry, query)
+        self._schedule.after(backoff, self._retry, query)
         return True
 
     def _retry(self, query: Query) -> None:

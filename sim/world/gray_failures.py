@@ -14,10 +14,14 @@ from sim.world.site import NodeHandle, Site
 
 
 class GrayFailures:
-    """The rounds of one node process. ``sync_time`` returns the duration of a sync that begins now
-    (µs), and ``is_paused`` whether the process is stopped.
+    """Runs the periodic rounds of one node's detector. Each round measures a sync of the disk,
+    sends health reports to peers, and tells the engine which nodes have become degraded or have
+    recovered.
 
-    The rounds have a random stream of their own, so they do not shift the times of other events."""
+    ``sync_time`` returns the duration of a sync that begins now (µs), and ``is_paused`` whether the
+    node's process is stopped. The rounds have a random stream of their own, so they do not shift
+    the times of other events.
+    """
 
     def __init__(
         self,

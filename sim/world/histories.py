@@ -16,10 +16,12 @@ from sim.streams import between
 from sim.violation import Violation
 from sim.world.site import NodeHandle, Site
 
-FULL = "no space left on device"
-DOWN = "the bucket does not respond"
+DISK_FULL = "no space left on device"
+BUCKET_DOWN = "the bucket does not respond"
 
 Gather = Callable[[str, Iterable[str]], History]
+"""A function that gets the name of a history and some peers, and returns all that can be collected
+of that history."""
 
 
 class Histories:
@@ -33,10 +35,14 @@ class Histories:
         self._rng = machine.streams["history"]
 
     def _later(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` after a random time within ``bounds``, which a slow disk
+        multiplies, unless the node has exited by then."""
         took = between(self._rng, bounds) * self._disk.slowness
         self._machine.schedule.after(took, self._if_alive, call, arguments)
 
-    def _in_bucket(self, call: Callable[..., None], *arguments: object) -> None:
+    def _after_bucket_request(self, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` after the duration of a request to the bucket, unless the node
+        has exited by then."""
         took = between(self._rng, timings.UPLOAD) * self._bucket.slowness
         self._machine.schedule.after(took, self._if_alive, call, arguments)
 
@@ -45,14 +51,15 @@ class Histories:
             call(*arguments)
 
     def _gather(self, name: str, sources: Iterable[str]) -> History:
-        """Return the union of what this node and the reachable ``sources`` have of a history."""
+        """Return the history ``name``, merged from this node's disk and from the disks of those
+        peers in ``sources`` that can be reached."""
         machine = self._machine
-        found = History()
+        merged = History()
         for site in (*(machine.sites[peer] for peer in sources if peer in machine.sites), machine):
             reachable = site.responds and machine.world.groups.connected(machine.host, site.host)
             if (site is machine or reachable) and name in site.disk.histories:
-                found.merge(site.disk.histories[name], provisional=True)
-        return found
+                merged.merge(site.disk.histories[name], provisional=True)
+        return merged
 
     def fetch(self, action: effects.Fetch) -> None:
         self._later(timings.FETCH, self._fetch, action)
@@ -61,22 +68,26 @@ class Histories:
         self._node.feed(inputs.Fetched, action.request, action.incarnation, self.fetch_now(action))
 
     def fetch_now(self, action: effects.Fetch) -> str:
-        """Complete a transfer at once. Returns its error, or an empty string if it has
-        succeeded."""
+        """Fetch the history that a generation begins with, without delay: from this node and its
+        peers, or else from the bucket. Returns the error, or an empty string on success."""
         if self._disk.full:
-            return FULL
-        error = self._try(action, self._gather)
-        if error and self._flush(action):
-            error = self._try(action, self._gather)
+            return DISK_FULL
+        error = self._try_copy(action, self._gather)
+        if error and self._archive_running(action):
+            error = self._try_copy(action, self._gather)
         if not error or not self._machine.settings.config.bucket:
             return error
         self._bucket.requests += 1
-        return f"{error}; {DOWN}" if self._bucket.down else self._try(action, self._with_bucket)
+        return (
+            f"{error}; {BUCKET_DOWN}"
+            if self._bucket.down
+            else self._try_copy(action, self._gather_with_bucket)
+        )
 
-    def _flush(self, action: effects.Fetch) -> bool:
-        """Make this node and the reachable sources archive what their running rqlited has applied,
-        as the members of an awake database do on request. Returns whether any of them has done
-        so."""
+    def _archive_running(self, action: effects.Fetch) -> bool:
+        """Make this node and the reachable sources archive the entries that their running rqlited
+        has applied, as the members of an awake database do on request. Returns whether any node has
+        archived."""
         machine = self._machine
         flushed = False
         for site in (machine, *(machine.sites[source] for source in action.sources)):
@@ -87,21 +98,24 @@ class Histories:
                 flushed = True
         return flushed
 
-    def _try(self, action: effects.Fetch, gather: Gather) -> str:
+    def _try_copy(self, action: effects.Fetch, gather: Gather) -> str:
+        """Call :meth:`_copy`. Returns the description of what is missing, or an empty string on
+        success."""
         try:
             self._copy(action, gather)
         except Gap as gap:
             return str(gap)
         return ""
 
-    def _with_bucket(self, name: str, sources: Iterable[str]) -> History:
-        found = self._gather(name, sources)
-        found.merge(self._bucket.history(name))
-        return found
+    def _gather_with_bucket(self, name: str, sources: Iterable[str]) -> History:
+        merged = self._gather(name, sources)
+        merged.merge(self._bucket.history(name))
+        return merged
 
     def _copy(self, action: effects.Fetch, gather: Gather) -> None:
-        """Store the generation's origin, and the end of its predecessor's log, in this node's
-        history. Raises Gap, and changes nothing, if the sources lack a part of them."""
+        """Store in this node's history the rows that the generation begins with, and the end of the
+        previous generation's log. Raises Gap, and changes nothing, if ``gather`` cannot supply
+        them."""
         generation = action.generation
         own = gather(action.incarnation, action.sources)
         origin = generation.origin
@@ -123,11 +137,13 @@ class Histories:
             history.begin(generation)
 
     def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+        """Record a generation in this node's history, and move the Raft directory of an earlier
+        generation to the trash."""
         directory = self._disk.directory(incarnation)
         if directory is not None and directory.generation < generation.number:
             if directory.pid:
-                what = f"{internal}'s directory of generation {directory.generation}"
-                raise Violation("old-data", f"{what} is set aside under pid {directory.pid}")
+                subject = f"{internal}'s directory of generation {directory.generation}"
+                raise Violation("old-data", f"{subject} is set aside under pid {directory.pid}")
             self._disk.move_to_trash(incarnation)
         self._disk.history(incarnation).begin(generation)
 
@@ -140,7 +156,7 @@ class Histories:
         incarnation = action.incarnation
         through = action.through
         directory = disk.directory(incarnation)
-        error = FULL if disk.full else ""
+        error = DISK_FULL if disk.full else ""
         last_write = 0
         if not error:
             if action.request:
@@ -159,8 +175,9 @@ class Histories:
         self._node.feed(inputs.Archived, incarnation, position, error, action.request, last_write)
 
     def _link(self, incarnation: str) -> None:
-        """Link a generation that began empty into this node's history. A member lacks that link if
-        it has joined the database later, or has not started it yet."""
+        """Record the database's current generation in this node's history, if that generation began
+        with an empty database. It is missing there if this member joined later, or has never
+        started its rqlited."""
         record = self._node.engine.state.records.get(incarnation)
         if record is not None and not record.generation.origin.history:
             self._disk.history(incarnation).begin(record.generation)
@@ -187,7 +204,7 @@ class Histories:
         self._node.feed(inputs.LogEndRead, action.request, action.incarnation, end)
 
     def upload(self, action: effects.Upload) -> None:
-        self._in_bucket(self._upload, action)
+        self._after_bucket_request(self._upload, action)
 
     def _upload(self, action: effects.Upload) -> None:
         own = self._disk.history(action.incarnation)
@@ -203,20 +220,21 @@ class Histories:
         self._node.feed(inputs.Uploaded, action.incarnation, *outcome)
 
     def _put(self, action: effects.Upload, own: History) -> str:
-        """Put this node's history into the bucket. Returns the error, or an empty string on
-        success. Without ``verify``, a put that the bucket has acknowledged is assumed to be
-        stored."""
+        """Put this node's history ``own`` into the bucket. Returns the error, or an empty string on
+        success. Unless ``action.verify`` is set, a put that the bucket has acknowledged is assumed
+        to be stored."""
         bucket = self._bucket
         stored = bucket.history(action.incarnation)
         if stored.covers(own) and not (action.verify or action.listed):
-            # At most ranges without writes are new, and those need no object in the bucket.
+            # Anything that is new consists of log ranges without writes, which need no request to
+            # the bucket.
             stored.merge(own)
         else:
             bucket.requests += 1
             if bucket.down or not bucket.put(action.incarnation, own):
-                return DOWN
-        believed = not action.verify and own.holds(action.through)
-        if believed or (stored.holds(action.through) and stored.covers(own)):
+                return BUCKET_DOWN
+        assumed_stored = not action.verify and own.holds(action.through)
+        if assumed_stored or (stored.holds(action.through) and stored.covers(own)):
             return ""
         return f"the bucket lacks {action.through}"
 

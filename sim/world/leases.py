@@ -1,4 +1,8 @@
-"""A worker's copy of its node's leases, and the default reads that wait for one (P80)."""
+"""A gateway worker's copies of the read leases that its node has granted (P80).
+
+While a lease is valid, an ordinary read may use the leader's local files without going through the
+Raft log. A read that finds no valid lease waits for one for a limited time.
+"""
 
 from __future__ import annotations
 
@@ -10,19 +14,22 @@ from protocol.workers import LeaseGranted, LeaseWanted
 from sim import timings
 from sim.world.gateway import Gateway
 
-Then = Callable[[bool], None]
-"""Continues a read. It gets whether a lease covers the read."""
+OnLease = Callable[[bool], None]
+"""The callback of a read that waits for a lease. Its argument is true if a lease was granted, and
+false if the read has to go through the Raft log."""
 
 
 @define(eq=False)
 class Lease:
-    """The lease of one database. Times are on the machine's clock."""
+    """A worker's read lease for one database. Times are in µs, on the machine's clock."""
 
     until: int = -1
     requested_at: int = -timings.LEASE_REPEAT
     has_failed: bool = False
-    waiting: dict[Then, int] = Factory(dict[Then, int])
-    """The reads that wait, each with the time at which it has arrived."""
+    """Whether a wait for this lease has timed out. Reads then do not wait, until a lease is granted
+    or the leader changes."""
+    waiting: dict[OnLease, int] = Factory(dict[OnLease, int])
+    """The callback of each read that waits for the lease → the time at which the read arrived."""
 
 
 class Leases:
@@ -33,6 +40,7 @@ class Leases:
 
     @property
     def _interval(self) -> int:
+        """The time after which an unanswered request for a lease is first repeated, in µs."""
         return timings.LEASE_REPEAT + timings.LEASE_LAGS * self._worker.lag()
 
     def grant(self, granted: LeaseGranted) -> None:
@@ -46,26 +54,30 @@ class Leases:
                     then(True)
 
     def end(self, incarnation: str) -> None:
+        """Discard a database's lease, and let the reads that wait for it continue without one."""
         if (lease := self._leases.pop(incarnation, None)) is not None:
-            self._release(lease)
+            self._continue_without(lease)
 
     def forget_failure(self, incarnation: str) -> None:
-        """Wait for leases again. A real worker forgets a failure with each change of leader."""
+        """Let this database's reads wait for a lease again, although an earlier wait has timed out.
+        A real worker does so whenever the leader changes."""
         if (lease := self._leases.get(incarnation)) is not None:
             lease.has_failed = False
 
-    def _release(self, lease: Lease) -> None:
+    def _continue_without(self, lease: Lease) -> None:
         waiting, lease.waiting = lease.waiting, {}
         for then in waiting:
             then(False)
 
     def holds(self, incarnation: str) -> bool:
-        """Return whether a read that arrived now would be covered. This requests nothing."""
+        """Return whether the worker has a valid lease for this database now. Unlike :meth:`covers`,
+        this never requests one."""
         lease = self._leases.get(incarnation)
         return lease is not None and self._clock() < lease.until
 
     def covers(self, incarnation: str) -> bool:
-        """Like :meth:`holds`, but request the next lease when that is due."""
+        """Return whether the worker has a valid lease for this database now. If the lease is
+        missing or about to expire, also request a new one from the node."""
         lease = self._leases.get(incarnation)
         now = self._clock()
         if lease is None:
@@ -76,26 +88,28 @@ class Leases:
             self._worker.notify_node(LeaseWanted, incarnation, lease.has_failed)
         return now < lease.until
 
-    def wait(self, incarnation: str, then: Then) -> None:
-        """Continue a read that :meth:`covers` has just rejected, with a lease or without one."""
+    def wait(self, incarnation: str, then: OnLease) -> None:
+        """Let a read wait for a lease, after :meth:`covers` has returned false. ``then`` is called
+        with true when a lease is granted, or with false if none comes in time."""
         lease = self._leases[incarnation]
         if lease.has_failed:
             then(False)
             return
         lease.waiting[then] = self._clock()
         if len(lease.waiting) == 1:
-            self._worker.later(self._interval, self._repeat, incarnation, lease)
+            self._worker.later(self._interval, self._repeat_request, incarnation, lease)
 
-    def _repeat(self, incarnation: str, lease: Lease) -> None:
-        """Request the lease again, at doubling intervals, or give up."""
+    def _repeat_request(self, incarnation: str, lease: Lease) -> None:
+        """Repeat the request for a lease at doubling intervals while reads wait. Once the oldest
+        read has waited too long, let all of them continue without a lease."""
         if not lease.waiting:
             return
         waited = self._clock() - min(lease.waiting.values())
         timeout = max(timings.LEASE_WAIT, timings.ROUND_TRIPS * self._worker.lag())
         if waited >= timeout:
             lease.has_failed = True
-            self._release(lease)
+            self._continue_without(lease)
             return
         self._worker.notify_node(LeaseWanted, incarnation, True)
         delay = min(waited + self._interval, timeout - waited)
-        self._worker.later(delay, self._repeat, incarnation, lease)
+        self._worker.later(delay, self._repeat_request, incarnation, lease)

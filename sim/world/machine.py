@@ -43,12 +43,14 @@ class Machine(Site):
         self.backup: Backup | None = None
         """The last backup that a scenario took of this machine's disk."""
         self.halted = False
-        """Whether the engine has halted the node. ``start_node`` does nothing while this is set."""
+        """Whether the node must stay stopped, as after the engine's effect ``Halt``. ``start_node``
+        does nothing while this is set."""
         self._network = network
         self.host.needs_reserve = self._needs_reserve
         self.host.node_responds = lambda: self.responds
 
-        self._workers = 0
+        self._worker_count = 0
+        """The number of workers started so far, which is also the number of the newest one."""
 
     # The node's process.
 
@@ -58,31 +60,33 @@ class Machine(Site):
         return node is not None and node.alive and node.booted and not node.paused
 
     def start_node(self) -> None:
-        """Start the node. It first stops the rqlited processes that an earlier node process left
-        behind, then boots its engine."""
+        """Start the node, unless it runs already, is halted, or has a release that cannot use its
+        data directory. The node kills the rqlited processes of an earlier node process before it
+        boots its engine."""
         if self.halted or (self.node is not None and self.node.alive):
             return
         if (row := self.disk.rows.get(upgrade.KEY)) is not None:
             config = self.settings.config
-            own = Versions(config.release, *config.protocols)
-            if reason := directory_mismatch(own, wire.decode_row(row)):
+            versions = Versions(config.release, *config.protocols)
+            if reason := directory_mismatch(versions, wire.decode_row(row)):
                 self.world.note(self.name, "", "the node does not start", reason)
                 return
         self.node = NodeProcess(self, self._network, self.workers)
         if self.remembered is not None:
-            # The remembered inputs name runs of the earlier process, so they must not be repeated.
+            # The inputs that were kept for the fault ``repeat`` refer to rqlited runs of the
+            # earlier node process, so the new process must not get them.
             self.remembered.clear()
         took = between(self.streams["node"], timings.NODE_UP)
-        self.host.after(self.node, took, took, self._sweep, self.node)
+        self.host.after(self.node, took, took, self._kill_orphans, self.node)
 
-    def _sweep(self, node: NodeProcess) -> None:
+    def _kill_orphans(self, node: NodeProcess) -> None:
         """Kill the rqlited processes of an earlier node process, and boot once they have exited."""
         if not node.alive:
             return
         for rqlited in list(self.processes.values()):
             rqlited.kill()
         if self.processes:
-            self.schedule.after(10_000, self._sweep, node)
+            self.schedule.after(10_000, self._kill_orphans, node)
         else:
             self._boot(node)
 
@@ -96,7 +100,7 @@ class Machine(Site):
             self.check_rqlited()
         for other in self._others():
             for source, target in ((self, other), (other, self)):
-                # A closed port shows only after a timeout.
+                # A real node notices a closed port only when its connection attempt times out.
                 delay = (
                     timings.PORT_CHECK[1]
                     if source.closed_ports(target)
@@ -122,14 +126,14 @@ class Machine(Site):
             self.schedule.after(between(self.streams["gateway"], timings.WORKER_EOF), worker.die)
 
     def pause_node(self) -> None:
-        """Pause the node with SIGSTOP. No connection closes, so the workers notice only when their
-        lease ends."""
+        """Pause the node with SIGSTOP. Its channels to the workers stay open, so the workers notice
+        only after ``CHANNEL_LEASE`` without a message."""
         node = self.node
         if node is not None and node.alive and not node.paused:
             node.pause()
-            self.schedule.after(timings.CHANNEL_LEASE, self._lapse, node)
+            self.schedule.after(timings.CHANNEL_LEASE, self._expire_channel_leases, node)
 
-    def _lapse(self, node: NodeProcess) -> None:
+    def _expire_channel_leases(self, node: NodeProcess) -> None:
         if node.alive and node.paused:
             for worker in self.workers.values():
                 worker.lapse()
@@ -181,8 +185,8 @@ class Machine(Site):
         self._stop_rqlited()
 
     def forces_handover(self, incarnation: str) -> bool:
-        work = self.node.engine.state.handovers.get(incarnation) if self.node else None
-        return work is not None and work.forced
+        handover = self.node.engine.state.handovers.get(incarnation) if self.node else None
+        return handover is not None and handover.forced
 
     def halt_node(self, node: NodeHandle) -> None:
         """Stop the node permanently, even if a fault or a supervisor would restart it (P63,
@@ -192,8 +196,9 @@ class Machine(Site):
             self.stop_node()
 
     def replace_disk(self, node: NodeHandle) -> None:
-        """Do what an operator does for a node that has gone back in time: start the machine with an
-        empty disk (P71). Unlike a real one, it keeps its peer id, so nobody has to retire it."""
+        """Restart the machine with an empty disk, as an operator does when a node has halted
+        because its disk was rolled back (P71). Unlike a real node, it keeps its peer id, so nobody
+        has to retire it."""
         if node.alive and node is self.node:
             self.world.note(self.name, "", "an operator gives the machine an empty disk")
             self.wipe()
@@ -210,11 +215,12 @@ class Machine(Site):
     # Workers.
 
     def start_worker(self, node: NodeHandle) -> None:
-        self._workers += 1
-        self.workers[self._workers] = Worker(self, node, self._workers)
+        self._worker_count += 1
+        self.workers[self._worker_count] = Worker(self, node, self._worker_count)
 
     def worker_exited(self, number: int) -> None:
-        """Let the node reap the worker and start another."""
+        """Remove a worker whose process has exited. A moment later the node reaps it and starts
+        another."""
         worker = self.workers.pop(number)
         self.count_accepting()
         took = between(self.streams["gateway"], timings.EXIT_SEEN)
@@ -224,16 +230,18 @@ class Machine(Site):
         node = worker.node
         if node.alive:
             node.worker_left(worker.number)
-        # Check again, because a fault may have waited for ``WorkerLeft`` and killed the node.
+        # Check again that the node is alive, because a fault at the moment ``WorkerLeft`` may have
+        # killed it.
         if node.alive:
             self.start_worker(node)
 
     def hang_worker(self, worker: Worker) -> None:
-        """Pause a worker with SIGSTOP. The node kills the worker once its lease has ended."""
+        """Pause a worker with SIGSTOP. The node kills the worker if it is still paused after
+        ``CHANNEL_LEASE``."""
         worker.pause()
-        self.schedule.after(timings.CHANNEL_LEASE, self._hung, worker)
+        self.schedule.after(timings.CHANNEL_LEASE, self._kill_if_hung, worker)
 
-    def _hung(self, worker: Worker) -> None:
+    def _kill_if_hung(self, worker: Worker) -> None:
         if worker.alive and worker.paused and worker.node.alive:
             worker.die()
 
@@ -284,7 +292,8 @@ class Machine(Site):
         return tuple(closed)
 
     def check_ports_of(self, other: Machine) -> None:
-        """Report to the engine to which ports of the other node it cannot connect (P78)."""
+        """Report to this node's engine which ports of the machine ``other`` are unreachable from
+        here (P78)."""
         if self.node is not None and self.node.booted and other.node is not None:
             process = other.node.engine.state.process
             self.node.feed(PortsChecked, other.peer, process, self.closed_ports(other))
@@ -310,7 +319,7 @@ class Machine(Site):
         if self.node is None or not self.node.alive or not self.node.booted:
             return "down"
         state = self.node.engine.state
-        living = [
+        replicas = [
             state.replicas.get(incarnation) for incarnation in state.by_name.get(internal, ())
         ]
-        return next((replica.state for replica in living if replica is not None), "absent")
+        return next((replica.state for replica in replicas if replica is not None), "absent")

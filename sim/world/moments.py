@@ -16,13 +16,15 @@ from protocol import effects, inputs
 EFFECTS: Final = frozenset(
     {kind.__name__ for kind in effects.Action.__args__} | {"Write", "Bootstrap"}
 )
+"""The names of all moments that are effects."""
 INPUTS: Final = frozenset(kind.__name__ for kind in inputs.Input.__args__) | {"Bootstrapped"}
+"""The names of all moments that are inputs."""
 
 
 def name_of(event: object) -> str:
-    """Return the name of the moment for an input or an effect. The moments ``Start`` and
-    ``ProcessExited`` refer to an rqlited, so the start and the end of a bootstrap have other
-    names."""
+    """Return the name by which a scenario refers to this input or effect. That is its class name,
+    except that the start and the end of a bootstrap are called ``Bootstrap`` and
+    ``Bootstrapped``."""
     match event:
         case effects.Start(mode="bootstrap"):
             return "Bootstrap"
@@ -34,15 +36,16 @@ def name_of(event: object) -> str:
 
 @define
 class Trigger:
-    """Call ``then()`` when ``name`` is seen for the ``nth`` time. When a machine or a database is
-    given, only its moments count. An empty name counts every effect of the machine."""
+    """A request to call ``then()`` when the moment ``name`` occurs for the ``nth`` time. If
+    ``machine`` or ``database`` is set, only occurrences there count. An empty ``name`` matches
+    every effect."""
 
     name: str
     nth: int
     then: Callable[[], None]
     machine: str = ""
     database: str = ""
-    """Internal name."""
+    """The internal name of the database whose moments count, or empty for any database."""
 
 
 class Moments:
@@ -51,22 +54,24 @@ class Moments:
     def __init__(self) -> None:
         self._triggers: list[Trigger] = []
         self.names: frozenset[str] = frozenset()
-        """The names of the moments for which something waits. Other moments need not be
-        reported."""
+        """The names of the moments for which a trigger waits. Callers need not call :meth:`seen`
+        for other names."""
 
     def wait(self, trigger: Trigger) -> None:
         self._triggers.append(trigger)
-        self._index()
+        self._update_names()
 
-    def _index(self) -> None:
+    def _update_names(self) -> None:
         names = {trigger.name for trigger in self._triggers}
         self.names = frozenset(names | EFFECTS if "" in names else names)
 
     def seen(self, machine: str, name: str, database: str) -> None:
+        """Count an occurrence of the moment ``name`` on this machine and for this database, and
+        fire the triggers that have reached their count."""
         for trigger in tuple(self._triggers):
-            wanted = trigger.name == name or (not trigger.name and name in EFFECTS)
+            matches = trigger.name == name or (not trigger.name and name in EFFECTS)
             if (
-                not wanted
+                not matches
                 or trigger.machine not in ("", machine)
                 or trigger.database not in ("", database)
             ):
@@ -74,5 +79,5 @@ class Moments:
             trigger.nth -= 1
             if trigger.nth == 0:
                 self._triggers.remove(trigger)
-                self._index()
+                self._update_names()
                 trigger.then()

@@ -30,10 +30,12 @@ from sim.world.site import Site
 from sim.world.worker import Worker
 
 ASLEEP_AFTER: Final = ("hibernated", "wake failed", "asleep after the others")
-"""After these decisions a database may be asleep on this node."""
-REPORTS: Final = (inputs.Used, LeaseWanted)
-"""The inputs that come with every query, and that need neither the network nor a process."""
-NOTED: Final = frozenset(
+"""The decisions after which a database may be hibernating on this node, so that the checks of a
+hibernation are run for it."""
+CHEAP_INPUTS: Final = (inputs.Used, LeaseWanted)
+"""The inputs that workers send because of ordinary queries. They cost the node less CPU time than
+others, because they need neither the network nor a process."""
+TRACKED_INPUTS: Final = frozenset(
     (
         inputs.DatabaseRequest,
         inputs.CreateFrom,
@@ -51,8 +53,8 @@ NOTED: Final = frozenset(
         inputs.WorkerJoined,
     )
 )
-"""The inputs that the executor has to know of: requests that it must answer later, and workers that
-join."""
+"""The inputs that the executor records before the engine gets them: requests that must be answered
+later, and workers that connect to the node."""
 
 
 class NodeProcess:
@@ -66,7 +68,8 @@ class NodeProcess:
         self.booted = False
         self.paused = False
         self.stepped = False
-        """Whether the engine has stepped since the last full scan."""
+        """Whether the engine has taken a step since the checks last scanned this node's whole
+        state."""
         self.executor = Executor(machine, self)
         self._network = network
         self._workers = workers
@@ -75,16 +78,18 @@ class NodeProcess:
         self._timers = self.engine.state.timers
         self._queue: deque[tuple[type, tuple[Any, ...]]] = deque()
         self._backlog: list[tuple[int, Call, tuple[object, ...]]] = []
-        """With ``full_costs``, the inputs and ticks that wait for CPU time."""
+        """The inputs and timer ticks that wait for CPU time, each as (µs of work, function,
+        arguments). This is used only if the scenario sets ``full_costs``."""
         self._iteration_began = 0
         self._last_iteration = 0
         self._committing = False
         self._stepping = False
         self._own_clock = bool(machine.settings.offset or machine.settings.drift)
         self._tick_at: int | None = None
+        """The engine's deadline for which a tick is scheduled, on the machine's clock, or None."""
         self._held: list[Effects] | None = None
-        """Steps that were durable when the process was paused. Their effects run when it
-        resumes."""
+        """The effects that a pause of the process has kept from running, although their rows are
+        durable. They run when the process resumes."""
         self._fell_asleep: list[str] = []
         """The databases that may have hibernated here in the current batch."""
         self._gray_failures = GrayFailures(
@@ -94,12 +99,14 @@ class NodeProcess:
     # Inputs.
 
     def feed(self, kind: type, *fields: Any) -> None:
-        """Queue an input. Its ``now`` is set when the engine steps it."""
+        """Queue an input of the class ``kind`` for the engine. ``fields`` are its fields after
+        ``now``, which is set at the step. Health reports go to the detector of gray failures
+        instead."""
         if kind is inputs.Received and type(fields[1]) is HealthReport:
             self._gray_failures.detector.on_report(*fields)
         elif self.alive:
-            work = timings.REPORT_WORK if kind in REPORTS else timings.STEP_WORK
-            self._work(work, self._take, kind, fields)
+            work = timings.REPORT_WORK if kind in CHEAP_INPUTS else timings.STEP_WORK
+            self._work(work, self._enqueue, kind, fields)
 
     def _work(self, work: int, call: Call, *arguments: object) -> None:
         """Call ``call(*arguments)`` after ``work`` µs of CPU time."""
@@ -111,9 +118,9 @@ class NodeProcess:
             self._begin_iteration()
 
     def _begin_iteration(self) -> None:
-        """Work on the whole backlog, as one iteration of the real event loop does. If the engine
-        stepped after each input, its timers would overtake the backlog, and it would measure
-        hardly any lag while its messages wait for seconds."""
+        """Spend the CPU time for the whole backlog before stepping any of it, as one iteration of
+        the real event loop does. If the engine stepped after each input, its timers would overtake
+        the backlog, and it would measure hardly any lag while its messages wait for seconds."""
         count = len(self._backlog)
         self._iteration_began = self._schedule.now
         total = sum(work for work, _, _ in self._backlog)
@@ -128,21 +135,22 @@ class NodeProcess:
             self._begin_iteration()
 
     def _lag(self) -> int:
-        """Return the time of one iteration, which a real worker measures as a round trip (µs)."""
+        """Return how long the current or the last iteration of the event loop has taken, in µs and
+        up to ``MOST_LAG``. A real worker measures this as the round trip to its node."""
         current = self._schedule.now - self._iteration_began if self._backlog else 0
         return min(max(self._last_iteration, current), timings.MOST_LAG)
 
-    def _take(self, kind: type, fields: tuple[Any, ...]) -> None:
+    def _enqueue(self, kind: type, fields: tuple[Any, ...]) -> None:
         if not self.alive:
             return
-        if kind in NOTED and not self._note(kind, fields):
+        if kind in TRACKED_INPUTS and not self._track(kind, fields):
             return
         self._queue.append((kind, fields))
         self._pump()
 
-    def _note(self, kind: type, fields: tuple[Any, ...]) -> bool:
-        """Note what the executor needs from an input. Returns whether the engine gets the input
-        too."""
+    def _track(self, kind: type, fields: tuple[Any, ...]) -> bool:
+        """Tell the executor of a new worker, or of a request that the engine must answer. Returns
+        False if the input is to be dropped, because its worker has already exited."""
         if kind is inputs.WorkerJoined:
             worker = self._workers.get(fields[0])
             if worker is None:
@@ -175,14 +183,17 @@ class NodeProcess:
             # A member's directory does not count as a replica if it lacks the Raft log.
             members = self.engine.state.replicas
             present = self.machine.disk.directories.values()
-            found = [
-                it for it in present if it.marker and (it.raft or it.incarnation not in members)
+            with_data = [
+                directory
+                for directory in present
+                if directory.marker and (directory.raft or directory.incarnation not in members)
             ]
-            # Without a directory or a loss of data, the engine has nothing to find or to miss.
+            # If the disk has no directories and has never lost any, the report could tell the
+            # engine nothing.
             if present or self.machine.lost_data:
                 self.feed(
                     inputs.DataFound,
-                    tuple((directory.internal, directory.incarnation) for directory in found),
+                    tuple((directory.internal, directory.incarnation) for directory in with_data),
                 )
             self._schedule.after(timings.HOUR, self._scan_data)
 
@@ -190,8 +201,9 @@ class NodeProcess:
         """Step all waiting inputs, commit their rows, and run their effects, until no input is
         left."""
         if self._stepping:
-            # A fault at the moment of a step has fed an input. A batch of its own would be
-            # committed before the steps that precede it.
+            # This call comes from a fault that fired during a step and has fed an input. Leave the
+            # input to the running loop, because a separate batch would be committed before the
+            # earlier steps.
             return
         queue = self._queue
         timers = self._timers
@@ -222,27 +234,28 @@ class NodeProcess:
             if not queue and (self._tick_at is None or self._tick_at > now):
                 return
 
-    def _step(self, given: inputs.Input, fields: tuple[Any, ...]) -> Effects:
+    def _step(self, event: inputs.Input, fields: tuple[Any, ...]) -> Effects:
         machine = self.machine
-        if (kind := name_of(given)) in machine.moments.names:
+        if (kind := name_of(event)) in machine.moments.names:
             if kind == "Used" and machine.remembered is not None:
-                # A worker's reports arrive in order, so an older one must not follow this one.
-                machine.remembered[kind] = (type(given), fields)
+                # Remember this report before the moment fires. Otherwise a ``repeat`` fault would
+                # deliver an older report after it, although a worker's reports arrive in order.
+                machine.remembered[kind] = (type(event), fields)
             self._stepping = True
-            machine.moments.seen(machine.name, kind, machine.database_of(given))
+            machine.moments.seen(machine.name, kind, machine.database_of(event))
             self._stepping = False
             if not self.alive:
                 return NOTHING
         if machine.remembered is not None:
-            machine.remembered[kind] = (type(given), fields)
+            machine.remembered[kind] = (type(event), fields)
         self.stepped = True
 
-        output = self.engine.step(given)
+        output = self.engine.step(event)
         if machine.world.paths is not None:
-            paths.taken(machine.world.paths, given, self.engine.transitions)
-        machine.trace.step(machine.name, given, output)
+            paths.taken(machine.world.paths, event, self.engine.transitions)
+        machine.trace.step(machine.name, event, output)
         for on_step in machine.world.on_step:
-            on_step(self._schedule.now, machine.peer, given, output)
+            on_step(self._schedule.now, machine.peer, event, output)
         if output is not NOTHING:
             machine.checks.stepped(machine, self.engine.state, output)
         return output
@@ -267,6 +280,7 @@ class NodeProcess:
             self.machine.moments.seen(self.machine.name, "Write", "")
 
     def _sync_time(self, rng: Random) -> int:
+        """Return a random duration for a sync of the node's store that begins now, in µs."""
         host = self.machine.host
         usual = between(rng, timings.STORE_COMMIT) * self.machine.disk.slowness + host.flush
         return max(0, host.hung_until - self._schedule.now) + usual

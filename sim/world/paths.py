@@ -1,6 +1,7 @@
-"""Names the rare paths of a run, for both counting them and listing them (``sim.search.coverage``).
+"""Names the *paths* that a run can take, for the coverage report (``sim.search.coverage``).
 
-A path is a chart transition, a decision, an input, a message, or a fault that found its target.
+A path is a transition of a state machine, a decision, an input, a message, or a fault that has
+found its target. The run that counts paths and the report that lists them both use these names.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ def fault(verb: str, target: str) -> str:
     return f"fault {verb} {target}"
 
 
-def taken(paths: Counter[str], given: Input, transitions: list[Transition]) -> None:
-    """Count an input that an engine takes, and its message if it carries one."""
+def taken(paths: Counter[str], event: Input, transitions: list[Transition]) -> None:
+    """Count the paths of one step of an engine in ``paths``: its transitions, its input, and the
+    message if the input is one."""
     paths.update(map(transition, transitions))
-    paths[f"input {type(given).__name__}"] += 1
-    if type(given) is Received:
-        paths[f"message {type(given.message).__name__}"] += 1
+    paths[f"input {type(event).__name__}"] += 1
+    if type(event) is Received:
+        paths[f"message {type(event.message).__name__}"] += 1

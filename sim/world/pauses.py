@@ -12,7 +12,8 @@ from sim.world.site import NodeHandle, Site
 
 
 class Pauses:
-    """The part of one node process that pauses and resumes, and uses Raft ports."""
+    """The part of a node process that reports whether each rqlited is in use, resumes paused ones,
+    and sends requests to Raft ports for elections and for checks of leaders and followers."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
         self._machine = machine
@@ -20,17 +21,19 @@ class Pauses:
         self._schedule = machine.schedule
         self._rng = machine.streams["pauses"]
 
-    # Use.
+    # Whether an rqlited is in use.
 
     def track(self, rqlited: Rqlited) -> None:
-        """Report the use of a process that has become ready. That of a sole member is left out,
-        since the engine does nothing with it."""
+        """Begin to report to the engine whether this rqlited is in use. Nothing is reported while
+        it is the only member of its group, because the engine never pauses such a process."""
         rqlited.on_needed = lambda: self._resume(rqlited)
         rqlited.on_replicated = lambda: self._poll(rqlited)
         if rqlited.replicated:
             self._poll(rqlited)
 
     def _poll(self, rqlited: Rqlited) -> None:
+        """Check periodically whether an rqlited is still needed, and report it as unused once it is
+        not."""
         if not (rqlited.alive and self._node.alive):
             return
         if rqlited.is_needed():
@@ -40,6 +43,8 @@ class Pauses:
             self._report(rqlited, in_use=False)
 
     def _resume(self, rqlited: Rqlited) -> None:
+        """Report that an unused rqlited is needed again, and end its pause. While the node itself
+        is frozen, this is retried."""
         if not (rqlited.alive and rqlited.unused):
             return
         if self._node.alive and not self._machine.responds:
@@ -59,7 +64,9 @@ class Pauses:
     # Requests to Raft ports.
 
     def _reach(self, incarnation: str, address: str) -> Member | None:
-        """Return the process that responds at this address. A paused one is resumed for that."""
+        """Connect to the incarnation's rqlited at this Raft address, which resumes it if its node
+        has paused it. Returns that process, or None if there is none, it is unreachable, or it
+        stays paused."""
         groups = self._machine.world.groups
         member = groups.bound.get((address, incarnation))
         if member is None or not groups.linked(self._machine.host, member.host):
@@ -73,10 +80,14 @@ class Pauses:
     def campaign(
         self, action: effects.Campaign, rqlited: Rqlited, deadline: int, *, transfer: bool
     ) -> None:
-        """``deadline`` is the action's, on the clock of the simulation."""
-        rqlited.after(timings.HANDSHAKE, self._call, action, rqlited, deadline, transfer)
+        """Send ``TimeoutNow`` to the local rqlited, unless ``deadline`` (µs, on the world's clock)
+        passes or it learns of a new leader first. With ``transfer``, it may depose even a stable
+        leader."""
+        rqlited.after(
+            timings.HANDSHAKE, self._send_timeout_now, action, rqlited, deadline, transfer
+        )
 
-    def _call(
+    def _send_timeout_now(
         self, action: effects.Campaign, rqlited: Rqlited, deadline: int, transfer: bool
     ) -> None:
         is_wanted = self._schedule.now < deadline and rqlited.leaders_seen == action.leaders_seen
@@ -93,6 +104,9 @@ class Pauses:
         self._schedule.after(limits.CAMPAIGN_CHECK, self._check_votes, action, rqlited)
 
     def _check_votes(self, action: effects.Campaign, rqlited: Rqlited) -> None:
+        """Report ``CampaignEnded`` for a campaign that has produced no leader, once its supporters
+        have stored the new term. If a supporter runs but is unreachable or in an earlier term,
+        report nothing."""
         group = rqlited.group
         if group is None or not action.supporters or rqlited.leaders_seen > action.leaders_seen:
             return
@@ -111,6 +125,8 @@ class Pauses:
         self._after_handshake(self._ask_leader, action, action.timeout)
 
     def _ask_leader(self, action: effects.CheckLeader, left: int) -> None:
+        """Ask the member whether it leads, until it does or ``left`` µs have passed, and report the
+        result."""
         member = self._reach(action.incarnation, action.address)
         leads = member is not None and member.leader
         if leads or left <= 0:
@@ -121,23 +137,29 @@ class Pauses:
 
     def check_followers(self, action: effects.CheckFollowers, leader: Rqlited) -> None:
         took = between(self._rng, timings.HOP)
-        self._schedule.after(2 * took, self._compare, action, leader, action.timeout * 5 // 4)
+        self._schedule.after(
+            2 * took, self._compare_followers, action, leader, action.timeout * 5 // 4
+        )
 
-    def _compare(self, action: effects.CheckFollowers, leader: Rqlited, left: int) -> None:
-        """A closed port is reported at once. A machine that does not respond is waited for."""
+    def _compare_followers(
+        self, action: effects.CheckFollowers, leader: Rqlited, left: int
+    ) -> None:
+        """Compare each follower's log and term with the leader's, and report the results. If a
+        follower runs but does not respond, retry for up to ``left`` µs. A closed port counts as
+        unreachable at once."""
         groups = self._machine.world.groups
         states = list[inputs.FollowerState]()
-        waits = False
+        should_retry = False
         for address in action.addresses:
             follower = self._reach(action.incarnation, address)
             if follower is None or leader.group is None:
                 states.append("unreachable")
-                waits |= (address, action.incarnation) in groups.bound
+                should_retry |= (address, action.incarnation) in groups.bound
             else:
                 states.append(leader.group.state_of(follower, leader))
-        if waits and left > 0:
+        if should_retry and left > 0:
             retry = limits.RAFT_PORT_TIMEOUT // 4
-            self._schedule.after(retry, self._compare, action, leader, left - retry)
+            self._schedule.after(retry, self._compare_followers, action, leader, left - retry)
         else:
             self._node.feed(inputs.FollowersChecked, action.incarnation, action.token, (*states,))
 

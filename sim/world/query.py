@@ -16,9 +16,10 @@ class QueryClient(Protocol):
     """The client that waits for the answer."""
 
     database: tuple[str, str]
-    """(application, name)."""
+    """The database that the client queries, as (application, name)."""
 
-    def ended(self, query: Query, rows: list[int], count: int) -> None: ...
+    def ended(self, query: Query, rows: list[int], count: int) -> None:
+        """Receive the end of a query. The result of a read is the first ``count`` of ``rows``."""
 
 
 class Query:
@@ -63,22 +64,23 @@ class Query:
     ) -> None:
         self.client = client
         self.database = client.database
-        """(application, name)."""
+        """The database to which the query is sent, as (application, name)."""
         self.number = number
         self.value = value
         """The number that the query writes, or 0 for a read."""
         self.strong = strong
         self.lasts = lasts
-        """How long the statement takes, or 0 for the usual time."""
+        """How long the statement runs, in µs, or 0 for the usual time."""
         self.begun = begun
+        """The time at which the client sent the query."""
         self.cold = cold
-        """Whether the sealed copy of a sleeping database may answer, provided that it is current
-        (P35)."""
+        """Whether this read may be answered without a wake, from a hibernating database's sealed
+        copy, provided that the copy is current (P35)."""
         self.current = not cold
-        """Whether the query needs an awake rqlited, because no sealed copy may answer it, or none
-        could."""
+        """Whether the query has to go to an awake database. This is true unless the query is
+        ``cold``, and becomes true once an attempt to read a sealed copy has failed."""
         self.sealed = False
-        """Whether a sealed copy has answered."""
+        """Whether the query was answered from a hibernating database's sealed copy."""
         self.forwarded = False
         """Whether the query came from another node's gateway (``sim.world.forwarding``)."""
         self.tries = 0
@@ -86,9 +88,11 @@ class Query:
         self.searching_since = -1
         """When the query's gateway began to search for the leader, or -1 if it has not begun."""
         self.at_member = False
-        """Whether the query has passed the gate of its own node in this round of the search."""
+        """Whether the gateway that searches for the leader has its own replica of the database, and
+        has admitted the query through its own gate in this round of the search."""
         self.at_rqlited = False
-        """Whether a session runs the query, and needs rqlited for it. Reads of files do not."""
+        """Whether the query is in a session and depends on a response of rqlited. This is false for
+        a read that only uses the local files."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
         self.relay = False
@@ -98,14 +102,15 @@ class Query:
         self.rerouted = False
         """Whether the gateway has requested the query's route a second time."""
         self.incarnation = ""
+        """The incarnation of the database that has answered the query."""
         self.generation = 1
-        """The incarnation that has answered the query, and the generation of its Raft group."""
+        """The generation of the Raft group that has answered the query."""
         self.verdict: Verdict | None = None
         self.detail: str
 
     @property
     def over(self) -> bool:
-        """Whether the query's client has received an answer."""
+        """Whether the query has ended, successfully or not."""
         return self.verdict is not None
 
     def end(self, verdict: Verdict, detail: str, rows: list[int], count: int) -> None:

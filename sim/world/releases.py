@@ -15,10 +15,12 @@ from protocol.config import Config
 from protocol.wire.versions import NEWEST, OLDEST
 
 NEW: Final = max(NEWEST, OLDEST + 1)
+"""The newest protocol version that the release ``new`` speaks."""
 RELEASES: Final = {"old": (OLDEST, OLDEST), "new": (OLDEST, NEW), "later": (NEW, NEW + 1)}
+"""The name of each release → the oldest and the newest protocol version that it speaks."""
 
 
 def installed(config: Config, release: str) -> Config:
-    """Return the settings of a node that runs this release. An empty ``release`` stands for the
-    code as it is, and leaves the settings unchanged."""
+    """Return ``config`` for a node that runs this release, which is a key of ``RELEASES``. An empty
+    ``release`` leaves the real protocol versions of this code in place."""
     return evolve(config, release=release, protocols=RELEASES[release]) if release else config

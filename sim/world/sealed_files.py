@@ -22,12 +22,15 @@ class SealedFiles:
         self._machine = machine
         self._node = node
         self._kept: dict[str, tuple[Seal, int]] = {}
+        """Incarnation → the seal of its last clean stop, and the file's stamp (``Directory.opens``)
+        at that time."""
         self._origins: dict[str, Seal] = {}
-        """Incarnation → the seal of the file that its run began with."""
+        """Incarnation → the seal of the database file with which its rqlited was last started."""
 
     def begins(self, incarnation: str) -> list[int] | None:
-        """Note that a run is about to begin. Returns the rows of the sealed file that stays
-        readable during the start, or None if there is no such file or it has changed."""
+        """Note that this incarnation's rqlited is about to start. Returns the rows of the sealed
+        file that stays readable during the start, or None if there is no such file or it has
+        changed."""
         directory = self._machine.disk.directory(incarnation)
         self._origins.pop(incarnation, None)
         if directory is None or not (kept := self._kept.get(incarnation, directory.kept)):
@@ -38,11 +41,13 @@ class SealedFiles:
         return directory.values[: max(0, directory.folded - directory.torn)]
 
     def restoring(self, rqlited: Rqlited, seal: Seal) -> bool:
-        """Return whether this rqlited began with the file of that seal, and has yet to restore its
-        snapshot."""
+        """Return whether this rqlited was started on the database file of ``seal``, and has yet to
+        restore its snapshot."""
         return self._origins.get(rqlited.start.incarnation) == seal and outside_raft(rqlited)
 
     def keep(self, action: KeepCopy) -> None:
+        """Remember the seal and the stamp of the file that a clean stop has left. A moment later,
+        sync the file and store both on the disk."""
         directory = self._machine.disk.directory(action.incarnation)
         if directory is not None:
             kept = self._kept[action.incarnation] = (action.seal, directory.opens)
@@ -55,7 +60,8 @@ class SealedFiles:
             directory.kept = kept
 
     def permits(self, copy: SealedCopy) -> bool:
-        """Return whether the file on the disk belongs to the seal that this permission names."""
+        """Return whether a worker may be given the permit ``copy``. The database file on the disk
+        must have the seal that the permit names, and be unchanged since then."""
         directory = self._machine.disk.directory(copy.incarnation)
         if directory is not None and directory.retained is not None:
             return same_seal(self._origins[copy.incarnation], copy.seal)
@@ -64,7 +70,7 @@ class SealedFiles:
         return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
 
 
-# Each of the following functions is a guard that ``tests.ablations.sealing`` switches off.
+# These guards are separate functions so that ``tests.ablations.sealing`` can disable each.
 
 
 def sync(directory: Directory) -> None:
@@ -72,6 +78,8 @@ def sync(directory: Directory) -> None:
 
 
 def outside_raft(rqlited: Rqlited) -> bool:
+    """Return whether an rqlited takes no part in Raft yet, because it has not restored its
+    snapshot."""
     return rqlited.restoring
 
 
@@ -80,4 +88,6 @@ def same_seal(kept: Seal, wanted: Seal | None) -> bool:
 
 
 def same_stamp(opens: int, directory: Directory) -> bool:
+    """Return whether no rqlited has opened the directory since its counter had the value
+    ``opens``."""
     return opens == directory.opens

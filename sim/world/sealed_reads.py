@@ -25,8 +25,8 @@ Database = tuple[str, str]
 @define(eq=False)
 class Reader:
     """One open connection to a sealed copy. ``query`` is None once the reader was interrupted, so
-    that its answer no longer counts. ``opens`` is how often an rqlited had opened the directory
-    when the read began, from which the reader detects a change."""
+    that its answer no longer counts. ``opens`` is ``directory.opens`` at the start of the read: if
+    the two differ later, an rqlited has opened the files meanwhile."""
 
     permit: SealedCopy
     directory: Directory
@@ -36,7 +36,8 @@ class Reader:
 
 
 class SealedReads:
-    """One worker's permits and readers."""
+    """The reads of sealed copies in one gateway worker, both those that wait for the node's permit
+    and those that are running."""
 
     def __init__(self, worker: Gateway, machine: Site, hops: Hops) -> None:
         self._worker = worker
@@ -45,64 +46,76 @@ class SealedReads:
         self._schedule = machine.schedule
         self._rng = machine.streams["sealed"]
         self._closed: dict[str, int] = {}
-        """Incarnation → the generation under which its copy was closed last."""
-        self._proving: dict[Database, list[Query]] = {}
-        """Queries that wait while the node checks whether the copy is current."""
-        self._later: dict[Database, list[Query]] = {}
-        """Queries that arrived after that check began. They wait for the next check."""
+        """Incarnation → the ``generation`` of the last message that revoked the permit to read its
+        sealed copy."""
+        self._being_checked: dict[Database, list[Query]] = {}
+        """For each database, the queries that wait while the node checks whether its sealed copy is
+        current."""
+        self._awaiting_check: dict[Database, list[Query]] = {}
+        """For each database, the queries that arrived after the node's current check of the sealed
+        copy had begun. They wait for the next check."""
         self._retrying: list[Query] = []
         self._readers: list[Reader] = []
 
     def take(self, query: Query) -> None:
-        """Serve a query that accepts a sealed copy, while the gate is closed."""
+        """Handle a read that may use a sealed copy, and whose database's gate is closed. The read
+        is forwarded if a route is cached. Otherwise the node is asked for a permit to read the
+        local copy."""
         if self._hops.take(query):
             # If no member is reachable, the retry must request a route instead of a sealed copy.
             query.current = True
             return
-        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unproven, query)
-        self._later.setdefault(query.database, []).append(query)
-        self._prove(query.database)
+        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._check_timed_out, query)
+        self._awaiting_check.setdefault(query.database, []).append(query)
+        self._request_check(query.database)
 
-    def _prove(self, database: Database) -> None:
+    def _request_check(self, database: Database) -> None:
         """Ask the node to check that the copy is current, for all queries that wait for that. Only
         one check per database is in progress at a time."""
-        if database in self._later and database not in self._proving:
-            self._proving[database] = self._later.pop(database)
+        if database in self._awaiting_check and database not in self._being_checked:
+            self._being_checked[database] = self._awaiting_check.pop(database)
             self._worker.notify_node(ReadSealed, self._worker.number, *database)
 
-    def _unproven(self, query: Query) -> None:
-        for waiting in (self._proving, self._later):
+    def _check_timed_out(self, query: Query) -> None:
+        """Send a query along the ordinary path if it is still waiting for the node's permit."""
+        for waiting in (self._being_checked, self._awaiting_check):
             if query in waiting.get(query.database, ()):
                 waiting[query.database].remove(query)
-                self._ordinary(query)
+                self._submit_as_ordinary(query)
 
-    def _ordinary(self, query: Query) -> None:
+    def _submit_as_ordinary(self, query: Query) -> None:
+        """Give up on the sealed copy, and submit the query again as one that needs an awake
+        database."""
         query.current = True
         self._worker.submit(query)
 
     # Messages from the node.
 
     def learn(self, permit: SealedCopy) -> None:
+        """Handle the node's message that grants, denies or revokes the permit to read a sealed
+        copy."""
         database = (permit.app, permit.name)
         if permit.incarnation and not permit.open:
             self._close(permit)  # A revocation is not the response to a check.
             return
         if permit.hops:
             self._hops.learn(database, permit.hops)
-        for query in self._proving.pop(database, ()):
+        for query in self._being_checked.pop(database, ()):
             if permit.open:
                 self._read(query, permit)
             else:
                 self._retry(query, permit)
-        self._prove(database)
+        self._request_check(database)
 
     def _close(self, permit: SealedCopy) -> None:
+        """Handle the revocation of a permit: acknowledge it, interrupt the readers of that copy,
+        and retry their queries."""
         self._closed[permit.incarnation] = permit.generation
-        inside = [
+        readers = [
             reader for reader in self._readers if reader.permit.incarnation == permit.incarnation
         ]
         self._acknowledge(permit.incarnation)
-        for reader in inside:
+        for reader in readers:
             query, reader.query = reader.query, None
             self._schedule.after(
                 between(self._rng, timings.INTERRUPT), self._worker.do, self._end, reader
@@ -111,16 +124,19 @@ class SealedReads:
                 self._retry(query, permit)
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
-        """Handle a query whose copy was closed or denied. It is retried for a short time if a
-        start is imminent, and otherwise takes the ordinary path."""
+        """Handle a query whose permit was revoked or denied. If the node says that a retry may
+        succeed, because a start is imminent, the query is retried for a short time. Otherwise it
+        waits for a wake."""
         waited = self._schedule.now - query.begun
         if closed.retry and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)
-            self._schedule.after(max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._again)
+            self._schedule.after(
+                max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._submit_retry
+            )
         else:
-            self._ordinary(query)
+            self._submit_as_ordinary(query)
 
-    def _again(self) -> None:
+    def _submit_retry(self) -> None:
         if self._retrying:
             self._worker.submit(self._retrying.pop(0))
 
@@ -143,7 +159,7 @@ class SealedReads:
     def _read(self, query: Query, permit: SealedCopy) -> None:
         directory = self._machine.disk.directory(permit.incarnation)
         if directory is None or not self._worker.leased:
-            self._ordinary(query)
+            self._submit_as_ordinary(query)
             return
         rows = directory.values[: max(0, directory.folded - directory.torn)]
         if directory.retained is not None:
@@ -154,8 +170,8 @@ class SealedReads:
         self._schedule.after(took, self._worker.do, self._end, reader)
 
     def _end(self, reader: Reader) -> None:
-        """Close a reader that has read everything or was interrupted. Its query is answered only if
-        the copy is still unchanged, and the worker has its lease."""
+        """Close a reader that has finished or was interrupted. Its query is answered only if the
+        copy is still unchanged, and the worker is still in contact with its node."""
         if reader not in self._readers:
             return
         self._readers.remove(reader)
@@ -165,27 +181,28 @@ class SealedReads:
             if not self.reading(incarnation):
                 self._acknowledge(incarnation)
         elif reader.directory.opens != reader.opens or not self._worker.leased:
-            self._ordinary(query)
+            self._submit_as_ordinary(query)
         else:
             query.sealed = True
-            # A real worker waits for many reads. One read stands for them here.
+            # A real worker reports only after many reads of a sealed copy. The model reports every
+            # read.
             self._worker.notify_node(SealedReadServed, incarnation)
             query.incarnation = incarnation
             query.generation = reader.directory.generation
-            at = between(self._rng, timings.TO_GATEWAY)
-            self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
+            latency = between(self._rng, timings.TO_GATEWAY)
+            self._schedule.after(latency, query.end, "ok", "", reader.rows, len(reader.rows))
 
     def die(self) -> list[Query]:
         """Forget all queries and readers, because the worker has exited. Returns the queries that
         have had no answer."""
         queues = (
-            *self._proving.values(),
-            *self._later.values(),
+            *self._being_checked.values(),
+            *self._awaiting_check.values(),
             self._retrying,
         )
         waiting = [query for queries in queues for query in queries]
         waiting += [reader.query for reader in self._readers if reader.query is not None]
-        for queries in (self._proving, self._later):
+        for queries in (self._being_checked, self._awaiting_check):
             queries.clear()
         self._readers.clear()
         self._retrying = []

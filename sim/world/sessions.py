@@ -27,6 +27,8 @@ Result = Outcome | Literal["not-leading", "stalled", "storage-low"]
 """How a session ends a query. After ``not-leading``, ``stalled`` and ``storage-low`` the query has
 not run. ``stalled`` means that the local rqlited does not respond."""
 Respond = Callable[[Query, Result, list[int], int], None]
+"""The callback that ends a query in a session. It gets the query, the result, and for a read the
+table's rows and how many of them the read saw."""
 Call = tuple[Respond, Query]
 _E = TypeVar("_E", bound=Entry)
 
@@ -35,19 +37,23 @@ _POLLS: Final = timings.APPLY_TIMEOUT // LAG
 
 
 class Sessions:
-    """The sessions of one node on the files of one rqlited process."""
+    """Runs the queries of one node's gateway on the files of one rqlited process."""
 
     def __init__(self, rqlited: Rqlited) -> None:
         self.writer: Writer | None = None
         self._rqlited = rqlited
         self._schedule = rqlited.host.schedule
-        self._trusted_at = -1
-        """``leaders_logged`` of the process when it last passed the barrier as the leader."""
+        self._barrier_passed_at = -1
+        """The value of ``rqlited.leaders_logged`` at the leader's last successful strong read, or
+        -1. While the two are equal, the leader has not changed, and a read with a lease needs no
+        strong read first."""
         self._stalled_at: int | None = None
+        """The time from which a frozen rqlited counts as stalled, or None if the last query did not
+        find it frozen."""
 
     def run(self, worker: Gateway, leases: Leases, respond: Respond, query: Query) -> None:
-        """Run a query that has passed the gate of ``worker``. ``respond`` is called at most once.
-        If it is not, the query times out."""
+        """Run a query that ``worker`` has admitted through its gate. ``respond`` is called at most
+        once, with the result. If it is never called, the worker times the query out."""
         rqlited = self._rqlited
         now = self._schedule.now
         query.at_rqlited = True
@@ -70,45 +76,49 @@ class Sessions:
             if self.writer is None or not self.writer.worker.alive:
                 self.writer = Writer(worker, rqlited)
             self.writer.write(respond, query)
-        elif not leads or self._trusted_at != rqlited.leaders_logged or query.strong:
+        elif not leads or self._barrier_passed_at != rqlited.leaders_logged or query.strong:
             self._pass_barrier(respond, query)
         elif leases.covers(query.incarnation):
             self.read_files(respond, query)
         else:
-            leases.wait(query.incarnation, partial(self._waited, respond, query))
+            leases.wait(query.incarnation, partial(self._lease_wait_ended, respond, query))
 
-    def _waited(self, respond: Respond, query: Query, is_covered: bool) -> None:
+    def _lease_wait_ended(self, respond: Respond, query: Query, is_covered: bool) -> None:
         if is_covered:
             self.read_files(respond, query)
         else:
             self._pass_barrier(respond, query)
 
     def _pass_barrier(self, respond: Respond, query: Query) -> None:
+        """Make a strong read through rqlited (the *barrier*), and then run the query on the local
+        files."""
         rqlited = self._rqlited
         trusted_at = rqlited.leaders_logged if rqlited.leader and rqlited.replayed else -1
         rqlited.read(self._barrier_passed, ((respond, query), trusted_at), strong=True)
 
     def read_files(self, respond: Respond, query: Query) -> None:
-        """Run a read whose caller knows that the local files are current."""
+        """Run a read directly on the local files. The caller must know that they are current."""
         query.at_rqlited = False
         self._rqlited.read_files(respond, query, query.lasts)
 
     def require_barrier(self) -> None:
-        """Make the next read pass the barrier, because the gate has changed."""
-        self._trusted_at = -1
+        """Make the next read begin with a strong read through rqlited, even if it has a lease. The
+        worker calls this whenever the database's gate opens or closes."""
+        self._barrier_passed_at = -1
 
     def _barrier_passed(
         self, context: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
     ) -> None:
         (respond, query), trusted_at = context
         if outcome == "ok":
-            self._trusted_at = max(self._trusted_at, trusted_at)
+            self._barrier_passed_at = max(self._barrier_passed_at, trusted_at)
             self._read(respond, query, count, _POLLS)
         else:
             respond(query, outcome, NO_ROWS, 0)
 
     def _read(self, respond: Respond, query: Query, count: int, polls: int) -> None:
-        """Read the local replica once it has the ``count`` rows that the leader had."""
+        """Read the local replica once it has the ``count`` rows that the leader had at the strong
+        read. The query fails if the replica still lacks them after ``polls`` more polls."""
         rqlited = self._rqlited
         directory = rqlited.directory
         if rqlited.leader or (len(directory.values) >= count and directory.complete):
@@ -127,9 +137,9 @@ class Writer:
         self.worker = worker
         self._rqlited = rqlited
         self._schedule = rqlited.host.schedule
-        self._own: StateRow | None = None
-        """The state row after this writer's last entry, or None if the writer has to take over
-        before its next batch."""
+        self._last_state: StateRow | None = None
+        """The database's state row (epoch and number of batches) after this writer's last entry.
+        This is None if the writer has to take over, by raising the epoch, before its next batch."""
         self._queue: list[Call] = []
         self._running: list[Call] = []
         self._busy = False
@@ -141,18 +151,20 @@ class Writer:
             self.worker.do(self._next)
 
     def _next(self, polls: int = _POLLS) -> None:
+        """Take the next step for the queued writes: take over as the database's writer, wait for
+        the local replica to catch up, or send the writes as one batch."""
         oldest = self._schedule.now - timings.QUERY_TIMEOUT
         self._queue = [call for call in self._queue if call[1].begun > oldest]
-        own = self._own
+        last_state = self._last_state
         directory = self._rqlited.directory
         if not self._queue:
             self._busy = False
-        elif own is None or directory.state.epoch > own.epoch:
+        elif last_state is None or directory.state.epoch > last_state.epoch:
             self._send(Takeover(), self._taken_over)
-        elif self._copy_shows(own):
+        elif self._copy_shows(last_state):
             self._running, self._queue = self._queue, []
             rows = tuple(query.value for _, query in self._running)
-            batch = Batch(rows, epoch=own.epoch, base=directory.state.batches)
+            batch = Batch(rows, epoch=last_state.epoch, base=directory.state.batches)
             if lasts := sum(query.lasts for _, query in self._running):
                 self._rqlited.read_files(self._responded, (self._computed, batch), lasts)
             else:
@@ -170,11 +182,11 @@ class Writer:
 
     def _taken_over(self, takeover: Takeover, outcome: Outcome) -> None:
         if outcome == "ok":
-            self._own = takeover.result
+            self._last_state = takeover.result
             self._next()
         else:
-            # Only the takeover was sent, so even after a reset the writes are known not to have
-            # run.
+            # Only the takeover was sent. So even if its outcome is unknown (``reset``), the writes
+            # have certainly not run.
             self.reject("error" if outcome == "reset" else outcome)
 
     def _computed(self, batch: Batch, outcome: Outcome) -> None:
@@ -189,11 +201,11 @@ class Writer:
         elif outcome != "ok":
             self._finish(outcome)
         elif batch.fenced(batch.result):
-            self._own = None
+            self._last_state = None
             self._running, self._queue = [], self._running + self._queue
             self._next()
         else:
-            self._own = batch.result
+            self._last_state = batch.result
             self._finish("ok")
 
     def _resolve(self, batch: Batch, deadline: int) -> None:
@@ -201,7 +213,7 @@ class Writer:
         again. Instead a takeover ends its epoch, so that it cannot be applied later, and the
         resulting state row shows what happened. The next epoch may be another writer's, so this
         writer takes over again before its next batch."""
-        self._own = None
+        self._last_state = None
         if self._schedule.now >= deadline - timings.LEADER_TIMEOUT + timings.DIVERT_AFTER:
             queued, self._queue = self._queue, []
             for respond, query in queued:
@@ -233,7 +245,7 @@ class Writer:
     def reject(self, outcome: Outcome) -> None:
         """Fail all running and queued writes, because this member cannot write now. None of them
         has had any effect."""
-        self._own = None
+        self._last_state = None
         self._running, self._queue = self._running + self._queue, []
         self._finish(outcome)
 

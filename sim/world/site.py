@@ -34,6 +34,7 @@ class Settings:
     config: Config
     workers: int = 1
     binary: bool = True
+    """Whether the machine has an rqlited that can be executed."""
     swarm: str = ""
     """The private network's key. Machines with different keys never receive each other's
     messages."""
@@ -43,25 +44,29 @@ class Settings:
     cores: int = 0
     """The number of CPU cores, or 0 for an unlimited number."""
     shared_cores: bool = False
-    """Whether this machine uses the CPU of the first machine."""
+    """Whether this machine shares the cores of the world's first machine, instead of having its
+    own."""
     full_costs: bool = False
+    """Whether the CPU costs that were measured on a busy machine apply
+    (:class:`sim.rqlite.host.Host`)."""
     flush: int = 0
-    """See :class:`sim.rqlite.host.Host` for these two settings."""
+    """The additional time of each flush of the disk, in µs."""
     file_bytes: int = 0
-    """The size in bytes that probes report for every database."""
+    """The file size, in bytes, that is reported to the engine for every database."""
     late: bool = False
     """Whether the machine stays off at the beginning, so that the scenario can start it later."""
     follows: bool = False
     """Whether this machine's rqlited processes start late, so that another machine wins the
     election."""
     offset: int = 0
+    """How many µs this machine's clock is ahead of the world's at the beginning."""
     drift: int = 0
-    """This machine's clock is ``offset`` µs ahead from the beginning, and gains ``drift`` µs more
-    in every second."""
+    """How many µs this machine's clock gains on the world's in every second."""
 
 
 class NodeHandle(Protocol):
-    """One process of a machine's node, as the parts that give it inputs see it."""
+    """The interface of a node process for the parts that send inputs to its engine, such as workers
+    and the network."""
 
     engine: Node
     alive: bool
@@ -76,40 +81,44 @@ class NodeHandle(Protocol):
 
 
 class Observer(Protocol):
-    """The checks of a machine (``sim.checks``). The machine calls each method when the event that
-    it describes happens, so a Violation is raised within the offending event."""
+    """The invariant checks (``sim.checks``) that a machine calls. Each method is called at the
+    event that it describes, so a Violation is raised within the offending event."""
 
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
-        """These rows have just become durable in the machine's store."""
+        """Called when these rows have just become durable in the machine's store."""
 
     def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
-        """The machine's engine has taken a step, which has returned ``output``."""
+        """Called after each step of the machine's engine that has effects. ``output`` has those
+        effects."""
 
     def slept(self, machine: Site, state: NodeState, internal: str) -> None:
-        """A database has hibernated, and all effects of that decision have run."""
+        """Called after a decision that may have left the database ``internal`` hibernating, once
+        all effects of that decision have run."""
 
     def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
-        """An rqlited is about to start. ``store`` is the store id of its node, and ``readers`` is
-        how many connections to its sealed copy are still open. ``runs`` is true if the exit of its
-        predecessor has not been observed yet."""
+        """Called before an rqlited starts. ``store`` is the id of the node's store, and ``readers``
+        the number of open connections to the database's sealed copy. ``runs`` is true if the node
+        has not yet seen the exit of the database's previous process."""
 
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
-        """An rqlited is about to get SIGTERM, with ``inside`` queries in flight."""
+        """Called before the node terminates an rqlited. ``inside`` is the number of queries that
+        its workers still have in flight for that database."""
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
-        """A query for this incarnation reaches an rqlited."""
+        """Called when a query for ``incarnation`` reaches an rqlited that belongs to another
+        incarnation, or that has got SIGTERM."""
 
     def archives(self, machine: Site, action: Archive) -> None:
-        """A log is about to be archived."""
+        """Called before the node archives a database's Raft log into its history."""
 
     def evicts(self, machine: Site, action: Evict) -> None:
-        """A history is about to be deleted."""
+        """Called before the node deletes a database's history from its disk."""
 
     def wiped(self, machine: Site) -> None:
-        """The machine has lost what was on its disk, by a wipe or a rollback."""
+        """Called when the machine has lost data on its disk, through a wipe or a rollback."""
 
     def roll_back(self, machine: Site) -> None:
-        """The machine's disk was restored from a backup."""
+        """Called when the machine's disk has been restored from a backup."""
 
 
 class Site(ABC):
@@ -151,32 +160,36 @@ class Site(ABC):
             flush=settings.flush,
         )
         self.founds = settings.founds
-        """Whether the next boot founds the cluster. This is cleared as soon as the node has made
-        any row durable."""
+        """Whether the node founds a new cluster at its next boot. This is cleared as soon as the
+        node has made any row durable."""
         self.lost_data = False
         """Whether this machine's disk was ever wiped or rolled back (``sim.checks.data_loss``)."""
         self.duplicated = False
         """Whether a second machine has the same peer id, so that either store may fall behind the
         other (P63)."""
         self.suspected_until: dict[str, int] = {}
-        """For each peer, until when a campaign here may rest on an earlier verdict (P82)."""
+        """Peer → the time until which a campaign on this machine may depose a leader on that peer,
+        because the peer was degraded when the campaign's pre-vote may have begun (P82)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
         """Pid of an rqlited → the sessions of the gateway on its files."""
         self.started: dict[str, int] = {}
-        """Internal name → how often an rqlited was started for it."""
+        """The internal name of each database → how many rqlited processes were started for it
+        here."""
         self.accepting: list[Gateway] = []
         """The workers that accept new connections now."""
         self.remembered: dict[str, tuple[type, tuple[Any, ...]]] | None = None
-        """The last input of each kind. It is kept only when the scenario will repeat one."""
+        """The name of each kind of input → the class and fields of the last such input, for the
+        fault ``repeat``. This is None unless the scenario has such a fault on this machine."""
         self._internals: dict[str, str] = {}
+        """Incarnation → internal name, for every database whose rqlited was started here."""
 
     def _durable(self, writes: tuple[Write, ...]) -> None:
         self.founds = False
         self.checks.durable(self, writes)
 
-    # What the parts call on their machine.
+    # The methods that the node and the workers call on their machine.
 
     @property
     @abstractmethod
@@ -189,11 +202,13 @@ class Site(ABC):
 
     @abstractmethod
     def forces_handover(self, incarnation: str) -> bool:
-        """Return whether the node hands this database over although queries may be running."""
+        """Return whether the node is handing over its leadership of this database without waiting
+        for the running queries to finish."""
 
     @abstractmethod
     def replace_disk(self, node: NodeHandle) -> None:
-        """Stop this node process, whose disk has gone back in time, and apply the remedy (P71)."""
+        """Restart the machine with an empty disk, because this node process has found that its disk
+        was rolled back (P71)."""
 
     @abstractmethod
     def halt_node(self, node: NodeHandle) -> None:
@@ -230,6 +245,8 @@ class Site(ABC):
         ready: Callable[[Rqlited], None],
         on_exit: Callable[[Rqlited, int | None, Cause, str], None],
     ) -> Rqlited:
+        """Start an rqlited process. ``ready`` is called when it serves queries, and ``on_exit``
+        with its exit code, cause and detail when it has ended."""
         self._internals[start.incarnation] = start.internal
 
         def ended(rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
@@ -250,19 +267,19 @@ class Site(ABC):
             None,
         )
 
-    def database_of(self, what: Any) -> str:
+    def database_of(self, event: Any) -> str:
         """Return the internal name of the database that an input or an effect concerns, or an empty
         string if it concerns none."""
-        internal = getattr(what, "internal", None)
+        internal = getattr(event, "internal", None)
         if internal is not None:
             return str(internal)
-        incarnation = getattr(what, "incarnation", None)
+        incarnation = getattr(event, "incarnation", None)
         if incarnation is not None:
             return self._internals.get(incarnation, "")
-        app = getattr(what, "app", None)
+        app = getattr(event, "app", None)
         if app is None:
             return ""
         try:
-            return DatabaseName(app, what.name).internal
+            return DatabaseName(app, event.name).internal
         except InvalidName:
             return ""

@@ -20,46 +20,50 @@ from protocol import effects, inputs
 from sim.world import wire
 
 BATCH: Final = 512
-"""How many lines are collected before they are hashed. Each call of the hash has a fixed cost."""
+"""How many lines are collected before they are hashed together. That is faster than hashing each
+line, because each call of the hash has a fixed cost."""
 
 
-def _text(kind: type, name: str) -> Callable[[Any], str]:
-    """Return a function that gives the canonical text of a value of this class. The function is
-    compiled once to a single expression, because it runs for every input and effect of a run."""
+def _formatter(kind: type, name: str) -> Callable[[Any], str]:
+    """Return a function that formats an instance of the attrs class ``kind`` as ``name(field, …)``
+    for the trace. It is compiled to a single f-string, because it runs for every input and effect
+    of a run."""
     fields = ", ".join(f"{{v.{field.name}!r}}" for field in attrs.fields(kind))
     # ``eval`` is safe here, because all names come from our own classes.
     return cast("Callable[[Any], str]", eval(f"lambda v: f'{name}({fields})'"))
 
 
-def _texts(kinds: Iterable[type]) -> dict[type, Callable[[Any], str]]:
-    return {kind: _text(kind, kind.__name__) for kind in kinds}
+def _formatters(kinds: Iterable[type]) -> dict[type, Callable[[Any], str]]:
+    return {kind: _formatter(kind, kind.__name__) for kind in kinds}
 
 
-INPUTS: Final = _texts(inputs.Input.__args__)
+INPUTS: Final = _formatters(inputs.Input.__args__)
 INPUTS[inputs.Received] = lambda v: f"Received({v.now}, {v.sender!r}, {wire.text(v.message)})"
-ACTIONS: Final = _texts(effects.Action.__args__)
-_write = _text(effects.Write, "")
-_decision = _text(effects.Decision, "")
+ACTIONS: Final = _formatters(effects.Action.__args__)
+_format_write = _formatter(effects.Write, "")
+_format_decision = _formatter(effects.Decision, "")
 
 
 class Trace:
-    """A running digest. The lines themselves are kept only on request, because a run has
-    millions."""
+    """Receives the lines of a run's trace, and computes their digest. The lines themselves are kept
+    only with ``keep``, because a run has millions."""
 
     def __init__(self, keep: bool = False) -> None:
         self._hash = hashlib.blake2b(digest_size=16)
         self._lines: list[str] = []
         self.note: Callable[[str], None] = self._lines.append
-        """Add one line about what the world did."""
+        """A function that adds one line to the trace, for an event outside the engines, such as a
+        fault or the end of a query."""
         self._kept: list[str] | None = [] if keep else None
 
     def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
-        """Add one step of an engine: its input, then its effects in their documented order."""
+        """Add the lines for one step of a node's engine: its input, and then its writes, actions,
+        messages and decisions."""
         add = self.note
         add(f"{node} > {INPUTS[type(given)](given)}")
         if output is not effects.NOTHING:
             for write in output.writes:
-                add(f"{node} = {_write(write)}")
+                add(f"{node} = {_format_write(write)}")
             for action in output.actions:
                 add(f"{node} ! {ACTIONS[type(action)](action)}")
             for send in output.sends:
@@ -67,7 +71,7 @@ class Trace:
             for message in output.broadcasts:
                 add(f"{node} @ * {wire.text(message)}")
             for decision in output.decisions:
-                add(f"{node} : {_decision(decision)}")
+                add(f"{node} : {_format_decision(decision)}")
         if len(self._lines) > BATCH:
             self.flush()
 
@@ -86,14 +90,15 @@ class Trace:
 
     @property
     def lines(self) -> list[str]:
-        """Every line so far. Only a trace that keeps its lines has them."""
-        assert self._kept is not None, "this trace keeps a digest alone"
+        """All lines of the trace so far. The trace must have been created with ``keep``."""
+        assert self._kept is not None, "this trace has only a digest; create it with keep=True"
         self.flush()
         return self._kept
 
 
 class NoTrace(Trace):
-    """A trace that records nothing. It saves a tenth of the time when only the verdict matters."""
+    """A trace that records nothing and has no digest. It saves a tenth of a run's time, if the
+    caller only needs to know whether the run passes."""
 
     def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
         del node, given, output

@@ -23,6 +23,7 @@ _encoded: dict[int, tuple[Any, bytes, str]] = {}
 too, so that no other object can get the same id meanwhile."""
 _decoded: dict[bytes, Message] = {}
 _texts: dict[bytes, str] = {}
+"""The bytes of an encoded message → their ``repr``."""
 _rows: dict[bytes, Any] = {}
 
 
@@ -75,5 +76,5 @@ def _remember(message: Message, data: bytes) -> tuple[Any, bytes, str]:
         _texts[data] = literal
     if len(_encoded) >= KEPT:
         _encoded.clear()
-    found = _encoded[id(message)] = (message, data, literal)
-    return found
+    entry = _encoded[id(message)] = (message, data, literal)
+    return entry

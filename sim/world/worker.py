@@ -35,22 +35,25 @@ from sim.world.site import NodeHandle, Site
 Database = tuple[str, str]
 _LOST_NODE = "stopping: this gateway has lost its node"
 
-Key = tuple[Database, bool]
-"""The database that queries wait for, and whether they came from another node's gateway. Forwarded
-queries wait separately, because they get no route."""
+QueueKey = tuple[Database, bool]
+"""The key of a queue of queries at a closed gate: their database, and whether they were forwarded
+by another node's gateway. Forwarded queries wait separately, because they must not be routed
+onwards."""
 _HANDOVER_BACKOFF: Final = 100_000
-"""The time between two requests for a database whose gate is closed for a handover, in µs."""
+"""How long the worker waits, in µs, before it asks the node again to open a gate that is closed for
+a handover of the leadership."""
 
-# These bounds are precomputed because every query uses them, and can so draw its random times
-# without a call of ``between``.
-_LOOP_FROM: Final = timings.LOOPBACK[0]
-_LOOP_SPAN: Final = timings.LOOPBACK[1] - timings.LOOPBACK[0]
-_CLIENT_FROM: Final = timings.TO_GATEWAY[0]
-_CLIENT_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
+# Every query draws these latencies, so their bounds are precomputed to save the calls of
+# ``between``.
+_LOOPBACK_MIN: Final = timings.LOOPBACK[0]
+_LOOPBACK_SPAN: Final = timings.LOOPBACK[1] - timings.LOOPBACK[0]
+_CLIENT_LATENCY_MIN: Final = timings.TO_GATEWAY[0]
+_CLIENT_LATENCY_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
 
 class WorkerGate:
-    """The gate of one incarnation in one worker, and the queries behind it."""
+    """One worker's gate for one database. While the gate is open, it admits queries to the local
+    replica, and counts those in flight."""
 
     __slots__ = (
         "database",
@@ -70,20 +73,25 @@ class WorkerGate:
         self.incarnation = incarnation
         self.database = database
         self.generation = -1
+        """The sequence number of the node's latest order for this gate."""
         self.open = False
         self.handover = False
+        """Whether the gate is closed because the leadership is being handed over to another
+        member."""
         self.http = 0
+        """The pid of the database's rqlited, which stands for its HTTP port in the model."""
         self.suspected_at = -timings.SUSPECT_EVERY
         self.in_flight = 0
         self.unreported = 0
+        """The number of queries admitted since the worker last sent ``Used`` to the node."""
         self.reported_at = -timings.USED_EVERY
         self.reporting = False
-        """Whether a report of use is scheduled already, so that the next query need not schedule
-        one."""
+        """Whether the next ``Used`` report to the node is already scheduled, so that another query
+        need not schedule one."""
 
 
 class Worker(Gateway):
-    """One worker process, a child of one node process."""
+    """One gateway worker process, which is a child of the node process ``node``."""
 
     def __init__(self, machine: Site, node: NodeHandle, number: int) -> None:
         super().__init__(number, machine.host, machine.streams["gateway"], node.feed)
@@ -95,21 +103,23 @@ class Worker(Gateway):
         self._after = machine.schedule.after
         self._random = self._rng.random
         self._extended: dict[Database, tuple[int, str]] = {}
-        """Database → until when its queries keep waiting at the closed gate, and a reason. The node
-        extends the wait while a start makes progress, or while the database waits for a slot. Only
-        the latter has a reason."""
+        """Database → the time until which its queries keep waiting at the closed gate, and the
+        error that they get then. The node extends the wait while a start makes progress, or while
+        the database waits for a slot. The error is empty except in the latter case."""
         self._gates: dict[str, WorkerGate] = {}
-        self._named: dict[Database, WorkerGate] = {}
-        self._waiting: dict[Key, list[Query]] = {}
-        self._requests: dict[int, Key] = {}
-        self._requested: set[Key] = set()
+        self._gates_by_name: dict[Database, WorkerGate] = {}
+        self._waiting: dict[QueueKey, list[Query]] = {}
+        self._requests: dict[int, QueueKey] = {}
+        self._requested: set[QueueKey] = set()
         self._member_requests: dict[int, Database] = {}
-        self._short_requests: dict[int, Query] = {}
-        """Writes that have found the disk below its reserve, and wait for the node to decide
-        whether other members take them (P78)."""
+        self._low_disk_requests: dict[int, Query] = {}
+        """Request id → a write that has found the disk below its reserve, and waits for the node to
+        say whether other members can take it (P78)."""
         self._expires_at: int | None = None
-        """When the timer fires that all queries of this worker share for their timeouts."""
-        self._inside: dict[Query, WorkerGate] = {}
+        """The time at which the timer for query timeouts fires next, or None. All queries of this
+        worker share that one timer."""
+        self._in_flight: dict[Query, WorkerGate] = {}
+        """Each query in flight → the gate that has admitted it."""
         self._request_count = 0
         took = between(self._rng, timings.WORKER_UP)
         machine.host.after(self, took, took, self.do, self._join)
@@ -122,8 +132,8 @@ class Worker(Gateway):
     # Messages from the node.
 
     def on_gate(self, order: Gate) -> None:
-        """Open or close a gate, and acknowledge that to the node. An order of an older generation
-        is ignored."""
+        """Open or close a gate as the node orders, and acknowledge that. An order is ignored if one
+        with a higher ``generation`` has already arrived."""
         gate = self._gates.get(order.incarnation)
         if gate is None:
             gate = self._gates[order.incarnation] = WorkerGate(
@@ -140,8 +150,8 @@ class Worker(Gateway):
             sessions.require_barrier()
         self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
         if gate.open:
-            self._named[gate.database] = gate
-            self._let_in(gate.database)
+            self._gates_by_name[gate.database] = gate
+            self._admit_waiting(gate.database)
 
     def is_drained(self, incarnation: str) -> bool:
         gate = self._gates.get(incarnation)
@@ -153,14 +163,14 @@ class Worker(Gateway):
             return
         gate.open = False
         self.leases.end(incarnation)
-        if self._named.get(gate.database) is gate:
-            del self._named[gate.database]
+        if self._gates_by_name.get(gate.database) is gate:
+            del self._gates_by_name[gate.database]
         if not gate.in_flight:
             del self._gates[incarnation]
 
     def on_answer(self, request: int, problem: Problem | None, detail: str) -> None:
-        if request in self._short_requests:
-            self._replied(self._short_requests.pop(request), "storage-low", NO_ROWS, 0)
+        if request in self._low_disk_requests:
+            self._replied(self._low_disk_requests.pop(request), "storage-low", NO_ROWS, 0)
             return
         if request in self._member_requests:
             self.hops.learn_members(self._member_requests.pop(request), ())
@@ -168,7 +178,7 @@ class Worker(Gateway):
         key = self._requests.pop(request)
         self._requested.discard(key)
         if problem is None:
-            self._let_in(key[0])
+            self._admit_waiting(key[0])
             if self._waiting.get(key):
                 self._request(key)
         else:
@@ -178,15 +188,15 @@ class Worker(Gateway):
     def on_route(self, route: Route) -> None:
         """Handle the node's response that other nodes serve this database, by forwarding the
         queries that wait for it."""
-        if route.request in self._short_requests:
-            self._replied(self._short_requests.pop(route.request), "not-leading", NO_ROWS, 0)
+        if route.request in self._low_disk_requests:
+            self._replied(self._low_disk_requests.pop(route.request), "not-leading", NO_ROWS, 0)
             return
         if route.request in self._member_requests:
             self.hops.learn_members(self._member_requests.pop(route.request), route.hops)
             return
         key = self._requests.pop(route.request)
         self._requested.discard(key)
-        assert not key[1], "what came from a gateway gets no route"
+        assert not key[1], "the node has sent a route for queries that were already forwarded"
         self.hops.learn(key[0], route.hops)
         for query in self._waiting.pop(key, ()):
             self.hops.take(query)
@@ -211,7 +221,7 @@ class Worker(Gateway):
         if self.paused:
             self._held.append((self.submit, (query,)))
             return
-        gate = self._named.get(query.database)
+        gate = self._gates_by_name.get(query.database)
         if not self.leased:
             self.reject(query, "problem", _LOST_NODE)
         elif gate is not None and gate.open:
@@ -232,23 +242,26 @@ class Worker(Gateway):
         return not (query.forwarded and query.followers)
 
     def _wait(self, query: Query) -> None:
+        """Queue a query at its database's closed gate, and request the database from the node,
+        unless a request is pending."""
         key = (query.database, query.forwarded)
         self._waiting.setdefault(key, []).append(query)
         deadline = min(
             query.begun + timings.QUERY_TIMEOUT, self._schedule.now + timings.GATE_TIMEOUT
         )
-        self._schedule.at(deadline, self.do, self._waited, query)
+        self._schedule.at(deadline, self.do, self._wait_timed_out, query)
         if key not in self._requested:
             self._request(key)
 
-    def _request(self, key: Key) -> None:
+    def _request(self, key: QueueKey) -> None:
         request = self._next_request()
         self._requests[request] = key
         self._requested.add(key)
         notice = DatabaseRequest, request, *key[0], key[1]
-        gate = self._named.get(key[0])
+        gate = self._gates_by_name.get(key[0])
         if gate is not None and gate.handover:
-            # The node responds at once that the database serves, so the real worker backs off.
+            # During a handover the node responds at once although the gate stays closed. So the
+            # worker backs off, as the real one does.
             self.later(_HANDOVER_BACKOFF, self.notify_node, *notice)
         else:
             self.notify_node(*notice)
@@ -262,12 +275,14 @@ class Worker(Gateway):
         self._request_count += 1
         return self.number << 32 | self._request_count
 
-    def _waited(self, query: Query) -> None:
+    def _wait_timed_out(self, query: Query) -> None:
+        """Fail a query that is still queued at a closed gate, unless the node has extended the
+        wait."""
         waiting = self._waiting.get((query.database, query.forwarded), [])
         extended, error = self._extended.get(query.database, (0, ""))
         until = min(query.begun + timings.QUERY_TIMEOUT, extended)
         if query in waiting and until > self._schedule.now:
-            self._schedule.at(until, self.do, self._waited, query)
+            self._schedule.at(until, self.do, self._wait_timed_out, query)
         elif query in waiting:
             waiting.remove(query)
             if error and extended > query.begun:
@@ -275,8 +290,9 @@ class Worker(Gateway):
             else:
                 self.reject(query, "timeout", "no gate opened in time")
 
-    def _let_in(self, database: Database) -> None:
-        gate = self._named.get(database)
+    def _admit_waiting(self, database: Database) -> None:
+        """Admit the queries that wait for this database, if its gate is open."""
+        gate = self._gates_by_name.get(database)
         if gate is not None and gate.open and self.leased:
             for key in ((database, False), (database, True)):
                 for query in self._waiting.pop(key, ()):
@@ -287,16 +303,15 @@ class Worker(Gateway):
         gate.unreported += 1
         if not gate.reporting:
             self._report_soon(gate)
-        self._inside[query] = gate
-        self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
+        self._in_flight[query] = gate
+        self._after(_LOOPBACK_MIN + int(self._random() * _LOOPBACK_SPAN), self._send, query)
 
     def _send(self, query: Query) -> None:
-        """Hand a query that has passed the gate to the sessions of the rqlited at the gate's
-        port."""
+        """Pass an admitted query to the sessions of its database's rqlited."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
-        gate = self._inside.get(query)
+        gate = self._in_flight.get(query)
         if gate is None:
             return  # the worker died meanwhile
         query.incarnation = gate.incarnation
@@ -312,7 +327,7 @@ class Worker(Gateway):
         short = machine.disk.short and machine.disk.rejects_writes
         if query.value and short and (rqlited.leader or query.stand_in):
             request = self._next_request()
-            self._short_requests[request] = query
+            self._low_disk_requests[request] = query
             self.notify_node(DatabaseRequest, request, *query.database, False, False, False, True)
             return
         machine.sessions[rqlited.pid].run(self, self.leases, self._answered, query)
@@ -327,7 +342,7 @@ class Worker(Gateway):
             self._replied(query, outcome, rows, count)
             return
         self._after(
-            _LOOP_FROM + int(self._random() * _LOOP_SPAN),
+            _LOOPBACK_MIN + int(self._random() * _LOOPBACK_SPAN),
             self._replied,
             query,
             outcome,
@@ -346,7 +361,7 @@ class Worker(Gateway):
             return  # an earlier timer has replaced this one
         self._expires_at = None
         oldest = self._schedule.now - timings.QUERY_TIMEOUT
-        for query in list(self._inside):
+        for query in list(self._in_flight):
             if query.begun > oldest:
                 self.arm_timeout(query)
             else:
@@ -355,19 +370,21 @@ class Worker(Gateway):
         self.hops.expire(oldest)
 
     def _replied(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
+        """Handle a session's result for a query: respond to the client, search for the leader, or
+        retry."""
         if self.paused:
             self._held.append((self._replied, (query, outcome, rows, count)))
             return
-        if query not in self._inside:
+        if query not in self._in_flight:
             # The query has timed out, or the worker has died.
             return
-        gate = self._inside[query]
+        gate = self._in_flight[query]
         self._leave(query)
         if outcome != "ok" and self._schedule.now >= gate.suspected_at + timings.SUSPECT_EVERY:
             self._after(timings.SUSPECT_AFTER, self._suspect, gate, query)
         if outcome == "ok":
-            taken = _CLIENT_FROM + int(self._random() * _CLIENT_SPAN)
-            self._after(taken, query.end, "ok", "", rows, count)
+            latency = _CLIENT_LATENCY_MIN + int(self._random() * _CLIENT_LATENCY_SPAN)
+            self._after(latency, query.end, "ok", "", rows, count)
         elif outcome == "reset" and query.value:
             self.reject(query, "unknown", "rqlited ended under the write")
         elif outcome == "storage-low":
@@ -387,8 +404,8 @@ class Worker(Gateway):
             self.reject(query, "timeout", "no connection")
 
     def _suspect(self, gate: WorkerGate, query: Query) -> None:
-        """Report to the node that the leader may have failed, because no member has answered this
-        query yet."""
+        """Report to the node that the database's leader may have failed, if this query is still
+        unanswered. Each gate reports that at most once in ``SUSPECT_EVERY``."""
         now = self._schedule.now
         if self.alive and not self.paused and query.verdict is None:
             if now < query.begun + timings.ROUND_TRIPS * self.lag():
@@ -398,13 +415,15 @@ class Worker(Gateway):
                 self.notify_node(LeaderSuspected, gate.incarnation)
 
     def _leave(self, query: Query) -> None:
-        gate = self._inside.pop(query)
+        """Count a query as no longer in flight. If it was the last one at a closed gate, notify the
+        node."""
+        gate = self._in_flight.pop(query)
         gate.in_flight -= 1
         query.at_rqlited = False
         if gate.in_flight == 0 and not gate.open:
             self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
             if (
-                self._named.get(gate.database) is not gate
+                self._gates_by_name.get(gate.database) is not gate
                 and self._gates.get(gate.incarnation) is gate
             ):
                 del self._gates[gate.incarnation]
@@ -426,16 +445,16 @@ class Worker(Gateway):
         gate.unreported = 0
 
     def inside(self, incarnation: str) -> int:
-        """Return the true number of queries in flight, for the checks. The number that the worker
-        has reported to its node may be stale."""
+        """Return how many queries this worker has in flight for the incarnation. The checks use
+        this, because the number that the worker has last reported to its node may be stale."""
         gate = self._gates.get(incarnation)
         return gate.in_flight if gate is not None else 0
 
     # Ending.
 
     def lapse(self) -> None:
-        """End the lease, because the node has sent nothing for its whole duration, and reject the
-        queries that wait for the node."""
+        """Stop admitting queries, and reject those that wait at closed gates, because the node has
+        sent nothing for ``CHANNEL_LEASE``."""
         self.leased = False
         self.do(self._reject_waiting)
 
@@ -445,7 +464,7 @@ class Worker(Gateway):
                 self.reject(query, "problem", _LOST_NODE)
 
     def renew(self) -> None:
-        """Renew the lease, because the node's messages arrive again."""
+        """Admit queries again after :meth:`lapse`, because the node's messages arrive again."""
         self.leased = True
 
     def pause(self) -> None:
@@ -468,7 +487,7 @@ class Worker(Gateway):
         self._stop_when_empty()
 
     def _stop_when_empty(self) -> None:
-        if (self._inside or self.hops.busy) and not self.paused:
+        if (self._in_flight or self.hops.busy) and not self.paused:
             self._schedule.after(10_000, self._stop_when_empty)
         elif not self.paused:
             self.die()
@@ -478,13 +497,13 @@ class Worker(Gateway):
         if not self.alive:
             return
         self.alive = self.serving = False
-        left = (*self._held, *self._host.forget(self))
-        stopped = [arguments[0] for call, arguments in left if call == self.submit]
+        unfinished = (*self._held, *self._host.forget(self))
+        unsubmitted = [arguments[0] for call, arguments in unfinished if call == self.submit]
         waiting = [query for queries in self._waiting.values() for query in queries]
-        inside = list(self._inside)
-        self._inside.clear()
+        in_flight = list(self._in_flight)
+        self._in_flight.clear()
         self._waiting.clear()
-        for query in (*stopped, *waiting, *inside, *self.hops.die(), *self.sealed.die()):
+        for query in (*unsubmitted, *waiting, *in_flight, *self.hops.die(), *self.sealed.die()):
             query.end("unknown", "the worker died", NO_ROWS, 0)
         for sessions in self.machine.sessions.values():
             if sessions.writer is not None and sessions.writer.worker is self:

@@ -20,7 +20,7 @@ from sim.world.site import Observer, Settings, Site
 from sim.world.trace import Trace
 
 SCAN_PAUSE: Final = 5 * MILLISECOND
-"""The minimum time between two full scans, in µs. It is multiplied by the number of replicas in the
+"""The minimum time between two checks of all machines' whole state, in µs for each replica in the
 world."""
 
 
@@ -28,19 +28,33 @@ class WorldObserver(Observer, Protocol):
     """The checks of a whole world, which ``sim.checks.invariants`` implements."""
 
     def scan(self, machine: Machine) -> None:
-        """Check everything on one machine. This is done from time to time, not after each step."""
+        """Check all invariants on the whole state of one machine. This is done periodically, not
+        after each step."""
 
-    def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]: ...
+    def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]:
+        """Note that an operator revokes a database's tokens. Returns a function that checks the
+        response, given whether the command has succeeded."""
+        ...
 
-    def before(self, machine: Site, record: Record, writes: int) -> Position: ...
+    def before(self, machine: Site, record: Record, writes: int) -> Position:
+        """Return the database's position before its last ``writes`` log entries that have rows."""
+        ...
 
     def restoring(
         self, machine: Site, incarnation: str, key: str, origin: Origin
-    ) -> tuple[Origin, Callable[[bool], None]]: ...
+    ) -> tuple[Origin, Callable[[bool], None]]:
+        """Note that an operator restores a database to ``origin``. Returns the origin to use, which
+        is that of the first command with this idempotency key, and a function that checks the
+        response."""
+        ...
 
-    def includes(self, machine: Site, origin: Origin, values: list[int]) -> None: ...
+    def includes(self, machine: Site, origin: Origin, values: list[int]) -> None:
+        """Check that the database's contents at ``origin`` include these acknowledged writes."""
 
-    def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]: ...
+    def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]:
+        """Note that an operator forks the database ``internal`` from ``origin``. Returns a function
+        that checks the response, given whether the command has succeeded."""
+        ...
 
     def history(self, database: str) -> Answers:
         """Return a new, empty history, which collects the answers that the clients of one database
@@ -92,22 +106,24 @@ class World(Environment):
         """Return the clients that query a database through this machine's gateway, and create them
         on first use. All clients of one database in a cluster share one history."""
         key = (machine.name, f"{app}/{name}")
-        found = self.clients.get(key)
-        if found is None:
+        database_client = self.clients.get(key)
+        if database_client is None:
             cluster = machine.settings.config.cluster
-            whose = (cluster, f"{app}/{name}")
-            if whose not in self.histories:
-                self.histories[whose] = self.checks.history(f"{cluster}: {app}/{name}")
-            found = Client(self, machine, self.clusters[cluster], app, name, self.histories[whose])
-            self.clients[key] = found
-        return found
+            history_key = (cluster, f"{app}/{name}")
+            if history_key not in self.histories:
+                self.histories[history_key] = self.checks.history(f"{cluster}: {app}/{name}")
+            database_client = Client(
+                self, machine, self.clusters[cluster], app, name, self.histories[history_key]
+            )
+            self.clients[key] = database_client
+        return database_client
 
     def scan(self) -> None:
-        """Check everything on every machine, unless the last scan was too recent. A scan of many
-        databases takes long, so the pause between two scans grows with their number."""
+        """Check all invariants on every machine, unless the last scan was too recent. A scan of
+        many databases takes long, so the pause between two scans grows with their number."""
         if self.schedule.now < self._scan_at:
             return
         for machine in self.machines.values():
             self.checks.scan(machine)
-        databases = sum(len(machine.disk.directories) for machine in self.machines.values())
-        self._scan_at = self.schedule.now + databases * SCAN_PAUSE
+        replicas = sum(len(machine.disk.directories) for machine in self.machines.values())
+        self._scan_at = self.schedule.now + replicas * SCAN_PAUSE

@@ -20,7 +20,7 @@ from torpor import Client, MayHaveCommitted, Timeout, TorporError, dbapi
 from torpor.calls import Call, session_step
 from torpor.dbapi import Connection
 from torpor.dbapi_errors import translated
-from torpor.dsn import Where, parsed
+from torpor.dsn import Dsn, parse_dsn
 from torpor.errors import Problem, error_of
 from torpor.sql_text import Kind, split
 
@@ -454,11 +454,11 @@ def test_module_defines_the_names_that_pep_249_requires() -> None:
 
 
 def test_connection_url_is_parsed_with_all_its_options() -> None:
-    where = parsed(
+    where = parse_dsn(
         "torpor://:k%2Fey@host:1/app/db?peer=other:2&tls=true&autocommit=false&timeout=5&consistency=strong"
         "&transaction_mode=immediate&foreign_keys=false"
     )
-    assert where == Where(
+    assert where == Dsn(
         "app",
         "db",
         "k/ey",
@@ -469,7 +469,7 @@ def test_connection_url_is_parsed_with_all_its_options() -> None:
         "IMMEDIATE",
         False,
     )
-    assert parsed("torpor://:key@[::1]/app/db").peers == ("http://[::1]:8080",)
+    assert parse_dsn("torpor://:key@[::1]/app/db").peers == ("http://[::1]:8080",)
 
 
 @pytest.mark.parametrize(
@@ -495,4 +495,4 @@ def test_malformed_connection_url_is_rejected(address: str) -> None:
 @pytest.mark.parametrize("timeout", ["0", "-1", "nan", "inf"])
 def test_invalid_timeout_in_a_connection_url_is_rejected(timeout: str) -> None:
     with pytest.raises(ValueError, match="timeout"):
-        parsed(f"torpor://:key@host:1/app/db?timeout={timeout}")
+        parse_dsn(f"torpor://:key@host:1/app/db?timeout={timeout}")

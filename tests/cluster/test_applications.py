@@ -123,7 +123,7 @@ async def test_R69_limits_reach_a_node_that_was_away_and_one_that_lost_its_disk(
         await die(away)
         await until_down(first, away)
         said = await node_rpc(first, "app set", app=APP, databases="1")
-        assert "to apply them once they are back" in said["detail"]
+        assert "will apply them when they are back" in said["detail"]
         await first.execute("users", TABLE)
         await die(first)
         await away.start()

@@ -211,7 +211,8 @@ async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]
         await leader.killed()
         await survivors[0].execute("users", INSERT, [1])
         deposed = event(
-            "election started", because="a majority has no leader, and their nodes are silent"
+            "election started",
+            because="a majority has no leader, and their nodes do not respond to pre-votes",
         )
         assert sum(node.count(deposed) for node in survivors)
         for node in survivors:

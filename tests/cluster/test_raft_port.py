@@ -192,6 +192,6 @@ async def test_node_does_not_start_while_its_raft_port_is_taken(tmp_path: Path) 
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(NodeDidNotStart):
         async with single_node(tmp_path, node={"raft_port": taken.getsockname()[1]}):
             pass
-    assert "the port is taken; stop its user, or set node.raft_port" in (
+    assert "the port is taken; stop the program that uses it, or set node.raft_port" in (
         (tmp_path / "node.log").read_text()
     )

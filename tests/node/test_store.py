@@ -95,7 +95,7 @@ def test_R61_a_file_that_is_no_database_is_refused_and_left_alone(tmp_path: Path
     (tmp_path / FILE).write_bytes(b"certainly not SQLite, " * 100)
     with pytest.raises(StoreUnusable) as error:
         Store(tmp_path)
-    assert "damaged or no store of ours" in one_line(error)
+    assert "damaged or not a Torpor store" in one_line(error)
     assert (tmp_path / FILE).read_bytes().startswith(b"certainly")
 
 

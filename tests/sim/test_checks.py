@@ -172,7 +172,7 @@ def test_duplicated_write_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_orphaned_rqlited_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Machine, "_sweep", lambda self, node: self._boot(node))
+    monkeypatch.setattr(Machine, "_kill_orphans", lambda self, node: self._boot(node))
     assert "one-process" in broken(story("node_killed"))
 
 

@@ -12,7 +12,7 @@ from protocol.limits import SECOND
 from sim.generators import basic, cluster
 from sim.scenario import loader, writer
 from sim.scenario.play import play
-from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Traffic
+from sim.scenario.scenario import Expect, Fault, Machines, Moment, OwnSettings, Scenario, Traffic
 from sim.search import coverage, fuzz, shrink
 from sim.world import moments
 from tests.sim.command import ROOT, command
@@ -217,13 +217,21 @@ def test_failing_scenario_shrinks_to_what_makes_it_fail() -> None:
     assert shrink.kind_of(play(small)) == shrink.kind_of(play(scenario)) != ""
 
 
-def test_shrunk_scenario_round_trips_through_yaml() -> None:
+@pytest.mark.parametrize(
+    ("final_clients", "own"),
+    [(("n2",), ()), ((), (OwnSettings("n2", max_databases=5),))],
+    ids=["final queries", "own settings"],
+)
+def test_shrunk_scenario_round_trips_through_yaml(
+    final_clients: tuple[str, ...], own: tuple[OwnSettings, ...]
+) -> None:
     made = Fault("create", "key", 2 * SECOND, node="n1", key="k7")
     scenario = Scenario(
         "a key", lasts=9 * SECOND, faults=(made,), expect=(Expect("never", "key created"),)
     )
-    # The last node has to stay, although only the final queries name it.
-    scenario = evolve(scenario, machines=Machines(("n1", "n2"), count=2), final_clients=("n2",))
+    # The last node has to stay, although only the final queries or its own settings name it.
+    machines = Machines(("n1", "n2"), count=2, replication_factor=1, own=own)
+    scenario = evolve(scenario, machines=machines, final_clients=final_clients)
     small = shrink.shrink(scenario, lambda _: None)
     assert small.faults == (made,)
     assert loader.loads(writer.dumps(small)) == small

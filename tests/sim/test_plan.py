@@ -74,7 +74,7 @@ def test_R64_paused_databases_need_memory_and_slots_but_no_cpu(plan: Any) -> Non
     usual = answer["needs"][needs.ALL]
     assert usual["running_replicas"] < 20 < 110 < usual["awake_replicas"]
     assert usual["cores"] < usual["awake_replicas"] * timings.IDLE_SHARE / 3
-    assert usual["memory_bytes"] > usual["awake_replicas"] * needs.RQLITED
+    assert usual["memory_bytes"] > usual["awake_replicas"] * needs.RQLITED_MEMORY
     assert answer["advice"][2].startswith("Set database.max_databases to at least 1")
 
 
@@ -113,7 +113,7 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
         ("--queries nan", "--queries: expected"),
         (f"--size {'9' * 400}GB", "--size: expected"),
         ("--replicas 2", "--replicas: a database has 1, 3 or 5 replicas: an even number"),
-        ("--replicas 5", "needs as many --nodes"),
+        ("--replicas 5", "needs at least 5 --nodes"),
         ("--databases 9000 --awake 50%", "at most 2000"),
         ("--databases 1500 --visit 1s --sleep-after 1s", "wakes a second"),
     ],

@@ -357,7 +357,7 @@ class Machine:
             store=store,
             binary=Binary(Path("rqlited"), "8", frozenset()),
             directories=self.directories,
-            walls=ConfinementStatus(confine=False, description=""),
+            confinement=ConfinementStatus(confine=False, description=""),
             history_secret=Secret(SECRET),
             platform=platform,
         )

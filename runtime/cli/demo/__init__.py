@@ -1,4 +1,4 @@
-"""``make run``: three nodes, and a timed walk through the lifecycle of one database.
+"""The demo behind ``make run``. It starts three nodes, takes one database through its lifecycle,
+and times each step.
 
-``__main__`` starts the nodes, and ``walk`` has the steps.
-"""
+``__main__`` starts the nodes, and ``walk`` has the steps."""

@@ -24,7 +24,7 @@ import trio
 from attrs import define
 from rich.console import Console  # noqa: TID251 (it prints only its own data)
 
-from runtime.cli.demo.walk import APP, DATABASE, HIBERNATION, SELECT, DidNotHold, Walk
+from runtime.cli.demo.walk import APP, DATABASE, HIBERNATION, SELECT, CheckFailed, Walk
 from runtime.cli.spawned.cluster import spawned_cluster
 from runtime.cli.spawned.node import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
 from runtime.common.trust.key_ring import new_key
@@ -32,10 +32,11 @@ from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 
 NODES: Final = 3
 _COLUMNS: Final = 100
-"""The width of the output if it does not go to a terminal."""
+"""The width of the output in characters, if standard output is not a terminal."""
 
 
 def _write_cluster(directory: Path, nodes: Sequence[SpawnedNode], key: str) -> Path:
+    """Write ``cluster.json``, which tells tools how to reach the nodes, and return its path."""
     path = directory / "cluster.json"
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w") as file:
@@ -56,9 +57,11 @@ def _write_cluster(directory: Path, nodes: Sequence[SpawnedNode], key: str) -> P
     return path
 
 
-def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: Path) -> None:
-    """Print commands to try in another terminal. The guide's examples rely on the variables that
-    the first command exports."""
+def _print_examples(
+    console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: Path
+) -> None:
+    """Print example commands for the user to try in another terminal. The examples in the guide
+    rely on the environment variables that the first command exports."""
 
     def say(line: str) -> None:
         console.print(line, highlight=False, soft_wrap=True, markup=False)
@@ -79,12 +82,15 @@ def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: P
 
 @define
 class Result:
-    """Whether every step passed. It is mutable, because Ctrl-C cancels the code that sets it."""
+    """Records whether every step of the demo has passed. It is a mutable object and not a return
+    value, because Ctrl-C cancels the coroutine before it can return."""
 
-    held: bool = False
+    passed: bool = False
 
 
-async def _shown(console: Console, directory: Path, result: Result, *, once: bool) -> None:
+async def _demo_or_report_failure(
+    console: Console, directory: Path, result: Result, *, once: bool
+) -> None:
     try:
         await _demo(console, directory, result, once=once)
     except NodeDidNotStart as failure:
@@ -101,7 +107,7 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
         "database": {"replication_factor": NODES, "hibernation_timeout": HIBERNATION},
         "discovery": {"health_check_interval": "1s"},
     }
-    ending = 0.0
+    stop_began = 0.0
     async with spawned_cluster(directory, NODES, {digest: APP}, settings) as nodes:
         client = httpx.AsyncClient(timeout=30.0, verify=False)  # noqa: S501 (plain HTTP on loopback)
         client.headers["Authorization"] = f"Bearer {key}"
@@ -115,33 +121,32 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
                 console.print(f"  node {number}: {node.gateway}, pid {node.pid}")
             cluster = _write_cluster(directory, nodes, key)
             console.print(f"\nThe life of the database {APP}/{DATABASE}:")
-            result.held = await _walked(Walk(console, nodes, client))
+            result.passed = await _run_steps(Walk(console, nodes, client))
         if not once:
-            _invite(console, nodes, key, cluster)
+            _print_examples(console, nodes, key, cluster)
             console.print("\nThe nodes stay up; Ctrl-C stops them.")
             console.print("If one ends, all do. To try a failover, use `torpor up --nodes 3`.")
             try:
                 ended = await first_ended(nodes)
                 code = nodes[ended].process.returncode
                 console.print(f"[bold red]node {ended + 1} ended by itself, exit code {code}[/]")
-                result.held = False
+                result.passed = False
             except trio.Cancelled:
                 console.print("stopping the nodes and their children …")
                 raise
-        ending = time.perf_counter()
+        stop_began = time.perf_counter()
     console.print(
-        f"\nthe nodes and their children are stopped ({time.perf_counter() - ending:.1f} s)"
+        f"\nthe nodes and their children are stopped ({time.perf_counter() - stop_began:.1f} s)"
     )
 
 
-async def _walked(walk: Walk) -> bool:
-    """Run all steps, and return whether all passed."""
+async def _run_steps(walk: Walk) -> bool:
+    """Run all steps of the demo, and return whether they passed. A failure is printed."""
     try:
         await walk.run()
-    except (DidNotHold, httpx.HTTPError) as failure:
-        walk.console.print(
-            f"[bold red]did not hold:[/] {failure or type(failure).__name__}", soft_wrap=True
-        )
+    except (CheckFailed, httpx.HTTPError) as failure:
+        cause = str(failure) or type(failure).__name__  # A timeout of httpx has no message.
+        walk.console.print(f"[bold red]a check failed:[/] {cause}", soft_wrap=True)
         return False
     return True
 
@@ -154,15 +159,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--dir", type=Path, help="keep everything in this new directory (default: a temporary one)"
     )
-    given = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     console = Console(highlight=False, width=None if sys.stdout.isatty() else _COLUMNS)
     try:
         find_binary()
     except RqlitedMissing as missing:
         console.print(f"torpor: {missing}", soft_wrap=True, markup=False)
         return 2
-    directory: Path = (given.dir or Path(tempfile.mkdtemp(prefix="torpor-"))).absolute()
-    if (directory / "data").exists():
+    directory: Path = (options.dir or Path(tempfile.mkdtemp(prefix="torpor-"))).absolute()
+    if (directory / "node1").exists():
         console.print(
             f"torpor: {directory} was used before; name a new directory",
             soft_wrap=True,
@@ -173,11 +178,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     result = Result()
     once = os.environ.get("ONCE", "") not in ("", "0")
     try:
-        trio.run(until_interrupted, lambda: _shown(console, directory, result, once=once))
+        trio.run(
+            until_interrupted,
+            lambda: _demo_or_report_failure(console, directory, result, once=once),
+        )
     finally:
-        if given.dir is None:
+        if options.dir is None:
             shutil.rmtree(directory, ignore_errors=True)
-    return 0 if result.held else 1
+    return 0 if result.passed else 1
 
 
 if __name__ == "__main__":

@@ -37,20 +37,21 @@ View = dict[str, Any]
 """A node's response to ``inspect`` for one database."""
 
 
-class DidNotHold(Exception):
-    """A step's outcome was not what it has to be."""
+class CheckFailed(Exception):
+    """A step of the demo did not have the expected outcome."""
 
 
 @define(eq=False)
 class Walk:
-    """Runs, times and prints the steps of the demo. It needs one running node for each replica."""
+    """Runs, times and prints the steps of the demo. ``nodes`` must be running, and there must be as
+    many of them as the demo's database has replicas."""
 
     console: Console
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
 
     async def run(self) -> None:
-        """Run all steps. Raises :class:`DidNotHold` at the first one whose check fails."""
+        """Run all steps. Raises :class:`CheckFailed` at the first step whose check fails."""
         took, _ = await self._request(0, "creating", "exec", CREATE)
         await self._check_members()
         self._show("create", took, "The first statement creates it, with a replica on each node.")
@@ -60,28 +61,31 @@ class Walk:
         self._show("write", took, f"Node 1 inserts the last of {len(_TEXTS)} rows.")
 
         took, reply = await self._request(1, "reading", "query", SELECT)
-        self._all_there(reply)
+        self._check_rows(reply)
         self._show("read", took, "Node 2 returns all of them.")
 
-        await self._falls_asleep()
-        # The seal follows when the last member has reported where it stopped (P34).
+        await self._check_hibernation()
+        # A read needs no wake only once the database is sealed, which happens when the last member
+        # has reported where it stopped (P34).
         await self._until_all(_is_sealed, "the members did not agree on their last state")
         took, reply = await self._request(1, "reading", "query", SELECT)
-        self._all_there(reply)
-        _held(reply.get("asleep") is True, f"it did not answer in its sleep: {reply}")
+        self._check_rows(reply)
+        _check(reply.get("asleep") is True, f"the read has woken the database: {reply}")
         self._show("read again", took, "Node 2 returns the rows without waking the database.")
 
         took = await self._insert(2, "awake again")
         self._show("wake", took, "A write through node 3 wakes it.")
 
     async def _insert(self, node: int, text: str) -> float:
+        """Insert a row through the node with this index, and return the milliseconds it took."""
         took, reply = await self._request(node, "writing", "exec", INSERT, [text])
-        _held(reply.get("rows_affected") == 1, f"insert: {reply}")
+        _check(reply.get("rows_affected") == 1, f"insert: {reply}")
         return took
 
     async def _until_all(self, holds: Callable[[View], bool], otherwise: str) -> View:
-        """Wait until the condition holds for every node's view of the database, and return one of
-        them. Raises :class:`DidNotHold` with the text ``otherwise`` if that takes too long."""
+        """Poll ``inspect`` on every node until ``holds`` is true for all responses, and return the
+        first response. Raises :class:`CheckFailed` with the message ``otherwise`` after
+        :data:`ASLEEP_WITHIN` seconds."""
         with trio.move_on_after(ASLEEP_WITHIN):
             while True:
                 views = [
@@ -92,16 +96,21 @@ class Walk:
                 if all(map(holds, views)):
                     return views[0]
                 await trio.sleep(_POLL_INTERVAL)
-        raise DidNotHold(otherwise)
+        raise CheckFailed(otherwise)
 
     async def _check_members(self) -> None:
-        # Two members are enough to answer, so the third one may still be starting.
-        seen = await self._until_all(lambda view: view["open"], "a member does not serve")
-        members = [member["peer"] for member in seen["members"]]
-        _held(len(members) == len(self.nodes), f"{len(members)} members: {members}")
-        _held(all(len(node.rqliteds()) == 1 for node in self.nodes), "not one rqlited on each node")
+        # Two members are a quorum, so the third may still be starting when the first statement
+        # returns.
+        first_view = await self._until_all(lambda view: view["open"], "a member does not serve")
+        members = [member["peer"] for member in first_view["members"]]
+        _check(len(members) == len(self.nodes), f"{len(members)} members: {members}")
+        _check(
+            all(len(node.rqliteds()) == 1 for node in self.nodes), "not one rqlited on each node"
+        )
 
-    async def _falls_asleep(self) -> None:
+    async def _check_hibernation(self) -> None:
+        """Wait until the database hibernates, and check that it leaves no process, socket or open
+        file behind."""
         began = time.perf_counter()
         running = [process for node in self.nodes for process in node.rqliteds()]
         ports = [
@@ -112,19 +121,19 @@ class Walk:
         ]
         with self.console.status(f"idle: it goes to sleep after {HIBERNATION} without a query"):
             with trio.move_on_after(ASLEEP_WITHIN):
-                while self._awake():  # noqa: ASYNC110 (children of another process announce their end to it alone)
+                while self._is_awake():  # noqa: ASYNC110 (only a parent is notified when a process exits)
                     await trio.sleep(_POLL_INTERVAL)
-        _held(not self._awake(), f"not asleep after {ASLEEP_WITHIN:g} s")
-        _held(
+        _check(not self._is_awake(), f"not asleep after {ASLEEP_WITHIN:g} s")
+        _check(
             all(can_bind("127.0.0.1", port) for port in ports),
             f"a socket is left on one of {ports}",
         )
         nodes = [psutil.Process(node.pid) for node in self.nodes]
-        left: list[str] = []
+        still_open: list[str] = []
         with trio.move_on_after(ASLEEP_WITHIN):
-            while left := _open_files(nodes):  # noqa: ASYNC110 (each node still writes a checkpoint)
+            while still_open := _open_files(nodes):  # noqa: ASYNC110 (each node still writes a checkpoint)
                 await trio.sleep(_POLL_INTERVAL)
-        _held(not left, f"open files are left: {left}")
+        _check(not still_open, f"open files are left: {still_open}")
         took = (time.perf_counter() - began) * 1e3
         files = [
             path
@@ -135,31 +144,37 @@ class Walk:
         remains = f"no process, no socket, no open file, {size // 1024} KiB on disk"
         self._show("hibernate", took, f"After {HIBERNATION} idle: {remains}.")
 
-    def _awake(self) -> bool:
+    def _is_awake(self) -> bool:
         return any(node.rqliteds() for node in self.nodes)
 
-    def _all_there(self, reply: dict[str, Any]) -> None:
-        _held(
+    def _check_rows(self, reply: dict[str, Any]) -> None:
+        _check(
             [row.get("text") for row in reply.get("items", [])] == list(_TEXTS),
             f"rows are missing: {reply}",
         )
 
     async def _request(
-        self, node: int, doing: str, what: str, sql: str, args: Sequence[Any] = ()
+        self, node: int, activity: str, endpoint: str, sql: str, args: Sequence[Any] = ()
     ) -> tuple[float, dict[str, Any]]:
+        """Send a statement through the node with this index. Returns the milliseconds that it took,
+        and the response. ``activity`` is shown meanwhile."""
         body = {"database": DATABASE, "sql": sql, "args": list(args)}
-        with self.console.status(f"{doing} …"):
-            return await _timed(self.client, f"{self.nodes[node].gateway}/v1/database/{what}", body)
+        with self.console.status(f"{activity} …"):
+            return await _timed_post(
+                self.client, f"{self.nodes[node].gateway}/v1/database/{endpoint}", body
+            )
 
     def _show(self, step: str, took_ms: float, note: str) -> None:
         self.console.print(f"  [bold]{step:10}[/] {_duration(took_ms):>9}  {note}")
 
 
-async def _timed(client: httpx.AsyncClient, url: str, body: Any) -> tuple[float, dict[str, Any]]:
+async def _timed_post(
+    client: httpx.AsyncClient, url: str, body: Any
+) -> tuple[float, dict[str, Any]]:
     began = time.perf_counter()
     reply = await client.post(url, json=body)
     took = (time.perf_counter() - began) * 1e3
-    _held(
+    _check(
         reply.status_code == 200 and '"error"' not in reply.text,
         f"{url}: HTTP {reply.status_code} {reply.text[:300]}",
     )
@@ -167,7 +182,7 @@ async def _timed(client: httpx.AsyncClient, url: str, body: Any) -> tuple[float,
 
 
 def _open_files(nodes: list[psutil.Process]) -> list[str]:
-    """The files of the demo's database that these processes have open."""
+    """Return the paths of the demo database's files that these node processes have open."""
     return [file.path for node in nodes for file in node.open_files() if DATABASE in file.path]
 
 
@@ -175,11 +190,12 @@ def _is_sealed(view: View) -> bool:
     return view["seal"] is not None and view["seal"]["epoch"] == view["epoch"]
 
 
-def _held(holds: bool, otherwise: str) -> None:
+def _check(holds: bool, otherwise: str) -> None:
     if not holds:
-        raise DidNotHold(otherwise)
+        raise CheckFailed(otherwise)
 
 
-def _duration(value: float) -> str:
-    """Format a duration in milliseconds for display. From one second on, it is shown in seconds."""
-    return f"{value / 1e3:.2f} s" if value >= 1000 else f"{value:.1f} ms"
+def _duration(milliseconds: float) -> str:
+    """Format a duration that is given in milliseconds, as ``12.3 ms`` or, from one second on, as
+    ``1.23 s``."""
+    return f"{milliseconds / 1e3:.2f} s" if milliseconds >= 1000 else f"{milliseconds:.1f} ms"

@@ -1,4 +1,5 @@
-"""``torpor extract``: exports each database of a source, and reports what is missing."""
+"""The command ``torpor extract``. It writes each database of a data directory, a replica or a
+bucket as a plain SQLite file, and reports the databases and writes that are missing."""
 
 from __future__ import annotations
 
@@ -33,8 +34,8 @@ from runtime.node.version_file import WrongRelease
 from torpor.cli.output import echo
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
-_SCRATCH: Final = ".extracting-"
-_AUDIT: Final = "audit.jsonl"
+_SCRATCH_PREFIX: Final = ".extracting-"
+_AUDIT_FILE: Final = "audit.jsonl"
 
 
 @click.command()
@@ -54,7 +55,7 @@ _AUDIT: Final = "audit.jsonl"
 @click.option(
     "--at",
     metavar="TIME",
-    help="From a bucket, the rows of this time: 10m ago, or 2026-01-31T12:00:00Z.",
+    help="Extract a bucket's state at this time: 10m ago, or 2026-01-31T12:00:00Z.",
 )
 @click.option("--partial", is_flag=True, help="Also write databases that are known to lack writes.")
 def extract(
@@ -86,16 +87,18 @@ def extract(
             scratch = Path(stack.enter_context(_scratch(output)))
             audit_complete = True
             if secret_file is None:
-                found = sources.local(Path(source), scratch, stack)
+                opened_source = sources.local(Path(source), scratch, stack)
             else:
                 address = backup.locate(bucket_url(source), Secret.read(secret_file))
                 prefix = address.open()
-                found = sources.bucket(prefix, _moment(at), scratch)
-                if fnmatchcase(_AUDIT, match):
-                    audit_complete = _write_audit_log(prefix.objects, output / _AUDIT, scratch)
-                if match == _AUDIT:
+                opened_source = sources.bucket(prefix, _parse_time(at), scratch)
+                if fnmatchcase(_AUDIT_FILE, match):
+                    audit_complete = _write_audit_log(prefix.objects, output / _AUDIT_FILE, scratch)
+                if match == _AUDIT_FILE:
                     raise click.exceptions.Exit(0 if audit_complete else 1)
-            complete = _write_all(found, match, output, partial) and (audit_complete or partial)
+            complete = _write_all(opened_source, match, output, partial) and (
+                audit_complete or partial
+            )
     except (*_ERRORS, InvalidValue, WrongRelease) as error:
         raise click.ClickException(str(error)) from None
     if not complete:
@@ -105,10 +108,11 @@ def extract(
 def _scratch(output: Path) -> tempfile.TemporaryDirectory[str]:
     """Return a temporary directory inside ``output``, so that the work is done on the disk that the
     operator has chosen for the results."""
-    return tempfile.TemporaryDirectory(dir=output.absolute(), prefix=_SCRATCH)
+    return tempfile.TemporaryDirectory(dir=output.absolute(), prefix=_SCRATCH_PREFIX)
 
 
-def _moment(at: str | None) -> int | None:
+def _parse_time(at: str | None) -> int | None:
+    """Convert the value of ``--at`` to Unix nanoseconds. Returns None if it was not given."""
     if at is None:
         return None
     # This module is imported only here, because it takes long to load.
@@ -122,8 +126,8 @@ def _moment(at: str | None) -> int | None:
 
 
 def _write_audit_log(objects: Objects, file: Path, scratch: Path) -> bool:
-    """Write a bucket's audit log as one JSON object on each line, and print a line about it.
-    Returns whether all is there."""
+    """Write a bucket's audit log to ``file``, with one JSON object on each line, and print the
+    outcome. Returns whether this was done without any error."""
     errors: list[str] = []
     try:
         with tempfile.NamedTemporaryFile(dir=scratch) as draft:
@@ -147,7 +151,8 @@ def _write_audit_log(objects: Objects, file: Path, scratch: Path) -> bool:
 
 
 def _write_all(source: Source, match: str, output: Path, partial: bool) -> bool:
-    """Write the matching databases, and print a line for each. Returns whether all is there."""
+    """Write the databases whose names match, and print a line for each. Returns whether all were
+    written and the source has no known losses. With ``partial``, such losses are only warnings."""
     names = sorted(name for name in source.databases if fnmatchcase(name, match))
     errors = [] if names else [f"the source has no database that matches {match}"]
     for name in names:
@@ -166,13 +171,13 @@ def _write_all(source: Source, match: str, output: Path, partial: bool) -> bool:
 
 
 def _write(build: Callable[[Path], Built | None], output: Path, name: str, partial: bool) -> str:
-    """Write one database durably, and return a line about it. The file appears only when it is
-    complete. Raises :class:`Damaged` and :data:`_ERRORS`."""
+    """Write one database durably to ``output/NAME.sqlite``, and return the line to print about it.
+    The file appears only when it is complete. Raises :class:`Damaged` or one of :data:`_ERRORS`."""
     file = output / f"{name}.sqlite"
     if os.path.lexists(file):
         raise Failed(f"{file} already exists: move it away, or name another directory")
     with _scratch(output) as scratch:
-        # The sandboxes of a replay and of an export expect the directories of a replica.
+        # The sandboxes that replay and export the file expect the directory layout of a replica.
         (rebuilt := Path(scratch, "rqlite", "db.sqlite")).parent.mkdir()
         if (built := build(rebuilt)) is None:
             return f"{name} was created after that time, and is left out"

@@ -1,5 +1,7 @@
 """Finds the databases in a data directory, a replica's directory, an outer file or a bucket.
 
+An outer file is the SQLite file that rqlited replicates. Its rows hold the tenant's pages.
+
 A source is only read. SQLite writes to a file with a write-ahead log even if it only opens it, so
 it is always given a copy.
 """
@@ -32,21 +34,22 @@ from runtime.node.history.errors import Gap
 from runtime.node.history.replay import replay
 from runtime.node.rqlited.verification import may_be_torn
 
-_ONE_REPLICA: Final = (
+_REPLICA_CAVEAT: Final = (
     "A replica may lack the last writes, a restore or a drop that the other replicas have. The end "
     "of its log may have writes that were never acknowledged."
 )
 
 
 class Failed(Exception):
-    """A source or one of its databases cannot be extracted. The text is one line."""
+    """A source, or one of its databases, cannot be extracted. The message is a single line for the
+    user."""
 
 
 @frozen
 class Built:
-    """Describes an outer file that was rebuilt. ``state`` says which state of its database the file
-    has. ``loss`` says why it is known or likely to lack acknowledged writes, and is empty if there
-    is no sign of that."""
+    """Describes a database file that was rebuilt. ``state`` names the point that the file has
+    reached, such as ``position 1.42``. ``loss`` says why the file is known or likely to lack
+    acknowledged writes, and is empty if there is no sign of that."""
 
     state: str
     loss: str = ""
@@ -54,13 +57,13 @@ class Built:
 
 @frozen
 class Source:
-    """What a source has.
+    """The databases that can be extracted from a data directory, a replica, a file or a bucket.
 
     Attributes:
         databases: By name, a function that writes the outer file to a path in an empty directory.
             It returns None if the database did not exist at the requested time.
-        caveat: What cannot be known from this source.
-        losses: What else the source should have and lacks, one line each.
+        caveat: A warning for the user about what this kind of source may lack.
+        losses: A line for each known loss that the functions in ``databases`` do not report.
     """
 
     databases: dict[str, Callable[[Path], Built | None]]
@@ -69,13 +72,15 @@ class Source:
 
 
 def local(path: Path, scratch: Path, locks: ExitStack) -> Source:
-    """The source at this absolute path. No node starts on it until ``locks`` is closed."""
+    """Return the databases at this absolute path, which is a node's data directory, a replica's
+    directory or an outer file. For a directory, the node's lock is added to ``locks``, so that the
+    node cannot start until the caller closes that stack."""
     if path.is_file():
         for replica in path.parents[1:3]:
             if ReplicaFiles("", "", replica).raft_log.exists():
                 raise Failed(f"{path} may lack the writes in the Raft log; extract {replica}")
         caveat = "A file that was copied out of a replica lacks the writes in its Raft log."
-        return Source({path.stem: partial(_of_file, path)}, caveat)
+        return Source({path.stem: partial(_build_from_file, path)}, caveat)
     if (path / store.FILE).exists():
         version_file.check(path)
         locks.enter_context(_stopped(path / store.LOCK, "a node"))
@@ -92,13 +97,14 @@ def local(path: Path, scratch: Path, locks: ExitStack) -> Source:
     generation = directories.generation(files)
     # A replica has no generation if its directory was copied to another name.
     name = files.name if generation else path.name
-    return Source({name: partial(_of_replica, files, generation)}, _ONE_REPLICA)
+    return Source({name: partial(_build_from_replica, files, generation)}, _REPLICA_CAVEAT)
 
 
 @contextmanager
 def _stopped(lock: Path, owner: str) -> Generator[None]:
-    """Keep ``owner`` from starting during the block, or raise :class:`Failed` if it is running. A
-    node and an rqlited each hold an exclusive lock on one file while they run."""
+    """Hold a shared lock on the file ``lock`` during the block, so that its ``owner`` (a node or an
+    rqlited) cannot start. Raises :class:`Failed` if the owner is running, which holds an exclusive
+    lock on that file."""
     if not lock.exists():
         yield
         return
@@ -120,13 +126,13 @@ def _data_directory(directories: Directories, scratch: Path) -> Source:
         records = [codec.decode_row(row) for key, row in rows.items() if key.startswith("record/")]
     except (store.StoreUnusable, codec.CodecError, apsw.Error):
         raise Failed(f"{store.FILE} is damaged; extract each replica's directory instead") from None
-    # Of two databases with one name, the later one in this order has it (P15).
-    named: dict[str, Record] = {
+    # If two databases have the same name, the later one in this order owns the name (P15).
+    by_name: dict[str, Record] = {
         record.creation.label: record
         for record in sorted(records, key=by_creation)
         if record.phase != "quarantined"
     }
-    current = {record.incarnation for record in named.values()}
+    current = {record.incarnation for record in by_name.values()}
     losses = [
         f"{files.path} is left out, because its database was dropped, has lost its name, or is "
         "unknown to this node; to get its rows, extract that directory"
@@ -134,13 +140,17 @@ def _data_directory(directories: Directories, scratch: Path) -> Source:
         if files.incarnation not in current
     ]
     databases = {
-        name: partial(_of_record, directories, record, f"unstarted/{record.incarnation}" in rows)
-        for name, record in named.items()
+        name: partial(
+            _build_from_record, directories, record, f"unstarted/{record.incarnation}" in rows
+        )
+        for name, record in by_name.items()
     }
-    return Source({**databases}, _ONE_REPLICA, losses)
+    return Source({**databases}, _REPLICA_CAVEAT, losses)
 
 
-def _of_record(directories: Directories, record: Record, unstarted: bool, into: Path) -> Built:
+def _build_from_record(
+    directories: Directories, record: Record, unstarted: bool, into: Path
+) -> Built:
     """Rebuild the outer file of a record's database at ``into``, from its replica or else from its
     history. ``unstarted`` means that this node is a member, but has never run the record's
     generation."""
@@ -148,7 +158,7 @@ def _of_record(directories: Directories, record: Record, unstarted: bool, into: 
     history = History(directories.histories / record.incarnation)
     generation = record.generation
     if (number := directories.generation(files) or 0) >= generation.number:
-        built = _of_replica(files, number, into)
+        built = _build_from_replica(files, number, into)
     elif unstarted:
         try:
             history.materialize(history.first_contents(generation), into)
@@ -168,9 +178,10 @@ def _of_record(directories: Directories, record: Record, unstarted: bool, into: 
     return built
 
 
-def _of_replica(files: ReplicaFiles, generation: int | None, into: Path) -> Built:
-    """Apply the log to the snapshot, as rqlited does at its start. ``db.sqlite`` is never synced,
-    and lacks what this member has acknowledged but not applied."""
+def _build_from_replica(files: ReplicaFiles, generation: int | None, into: Path) -> Built:
+    """Rebuild a replica's outer file at ``into`` by applying its Raft log to its snapshot, as
+    rqlited does when it starts. The replica's own ``db.sqlite`` is not copied, because it is never
+    synced, and lacks the writes that this member has acknowledged but not yet applied."""
     with _stopped(files.raft_log, "an rqlited"):
         if not files.raft_log_bytes or (snapshot := newest_snapshot(files)) is None:
             raise Failed(f"{files.path} lacks its Raft log or its snapshot")
@@ -182,10 +193,12 @@ def _of_replica(files: ReplicaFiles, generation: int | None, into: Path) -> Buil
         term, index = last_entry(files)
         replay(into, (write.command for write in log_writes(files, start, index)))
         with outer.opened(into) as file:
-            # The log has no checksums, and no later batch shows that the last one has failed.
-            short = file.state.batches < _applied_batches(files)
+            # The Raft log has no checksums, so a damaged last batch may fail to apply without any
+            # later batch revealing that. Comparing the number of batches with rqlited's own file
+            # detects it.
+            lost_batches = file.state.batches < _applied_batches(files)
     end = f"position {generation}.{index}" if generation else f"index {index}"
-    return Built(f"{end} in term {term}", "its Raft log has lost writes" if short else "")
+    return Built(f"{end} in term {term}", "its Raft log has lost writes" if lost_batches else "")
 
 
 def _from_history(files: ReplicaFiles, generation: int, into: Path) -> int:
@@ -200,20 +213,22 @@ def _from_history(files: ReplicaFiles, generation: int, into: Path) -> int:
 
 
 def _applied_batches(files: ReplicaFiles) -> int:
-    """How many batches rqlited had applied; 0 if its files do not tell."""
+    """Return how many batches of writes rqlited had applied to the replica's ``db.sqlite``, or 0 if
+    that file cannot be read."""
     paths = (files.database, files.wal, files.wal_index) if files.wal_bytes else (files.database,)
     with suppress(OSError, outer.Damaged, ViewLost, FilesReplaced), outer.opened(*paths) as db:
         return db.state.batches
     return 0
 
 
-def _of_file(path: Path, into: Path) -> Built:
+def _build_from_file(path: Path, into: Path) -> Built:
     _copy(path, into)
     return Built("as in the file")
 
 
 def _copy(file: Path, into: Path, wal: Path | None = None) -> None:
-    """Copy a SQLite file, with the committed pages of its write-ahead log."""
+    """Copy a SQLite file to ``into``, and merge the committed pages of its write-ahead log into the
+    copy. ``wal`` is the path of that log, if it is not the usual ``-wal`` file."""
     shutil.copyfile(file, into)
     if (wal := wal or Path(f"{file}-wal")).exists():
         shutil.copyfile(wal, f"{into}-wal")
@@ -223,8 +238,8 @@ def _copy(file: Path, into: Path, wal: Path | None = None) -> None:
 
 
 def bucket(prefix: Prefix, at: int | None, scratch: Path) -> Source:
-    """Read a cluster's backup as ``torpor init --from`` does. ``at``: the time to extract, in Unix
-    nanoseconds; None for the newest write."""
+    """Return the databases in a cluster's backup, which is read as ``torpor init --from`` reads it.
+    ``at`` is the time to extract in Unix nanoseconds, or None for the newest state."""
     survey = backup.survey(prefix, scratch / "journal", lambda _steps: None)
     copier = Copier(prefix, scratch / "journal", scratch / "histories", None, at)
 
@@ -242,10 +257,10 @@ def bucket(prefix: Prefix, at: int | None, scratch: Path) -> Source:
     for database, newest in survey.databases:
         gap = survey.gaps.get(newest.history, "")
         databases[f"{database.app}/{database.name}"] = partial(build, database.latest, newest, gap)
-    last = f" Its last write is of {backup.utc(survey.newest)}." if survey.newest else ""
+    last_write = f" Its last write is of {backup.utc(survey.newest)}." if survey.newest else ""
     losses = [loss for loss in survey.losses if loss not in survey.gaps.values()]
     return Source(
         databases,
-        f"The bucket lacks the writes that had not been uploaded yet.{last}",
+        f"The bucket lacks the writes that had not been uploaded yet.{last_write}",
         losses + copier.dropped_since(survey.dropped),
     )

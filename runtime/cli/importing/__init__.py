@@ -1,5 +1,6 @@
 """``torpor import``: brings files, scripts, libSQL databases or an rqlite's data into Torpor (R80).
 
-``sources`` makes a SQLite file of what was named, with the help of ``scripts`` and ``download``.
-``conversions`` finds the values whose type a script changes. ``report`` describes the file, and
-``command`` uploads it. ``folders`` lists many sources."""
+``sources`` turns the source that the user has named into a SQLite file, with the help of
+``scripts`` and ``download``. ``conversions`` finds the values whose type changes when a script
+runs. ``report`` describes the file, and ``command`` uploads it. ``folders`` lists the files of a
+folder that has one for each tenant."""

@@ -31,10 +31,10 @@ from torpor.cli.progress import progress
 from torpor.cli.target import Failures, Target, failed, pattern_target, target
 from torpor.cli.transfers import LONGEST_S, export
 
-_THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
-_BROKEN: Final = ", but parts of it do not work"
-_UNKNOWN: Final = "it is not known whether the import has happened; see torpor history"
-_CORRECT: Final = "correct what the warnings name, in the source or after the import"
+_LIST_OBJECTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
+_PARTLY_BROKEN: Final = ", but parts of it do not work"
+_OUTCOME_UNKNOWN: Final = "it is not known whether the import has happened; see torpor history"
+_FIX_WARNINGS: Final = "fix the problems that the warnings name, in the source or after the import"
 
 
 @click.command("import")
@@ -43,18 +43,18 @@ _CORRECT: Final = "correct what the warnings name, in the source or after the im
 @click.option(
     "--replace",
     is_flag=True,
-    help="Also if the database is not empty. The command prints how to undo this.",
+    help="Replace the database if it is not empty. The command prints how to undo this.",
 )
-@click.option("--dry-run", is_flag=True, help="Check SOURCE, list what would change, and end.")
+@click.option("--dry-run", is_flag=True, help="Only check SOURCE, and list what would change.")
 @click.option(
     "--token",
     envvar="TORPOR_SOURCE_TOKEN",
-    help="The token for a URL. Better in the environment: TORPOR_SOURCE_TOKEN.",
+    help="The token for a SOURCE that is a URL. Prefer to set TORPOR_SOURCE_TOKEN.",
 )
 @click.option(
     "--trust",
     type=click.Choice(get_args(Trust)),
-    help="If Raft's log and db.sqlite in the directory of an rqlite differ: which one is imported.",
+    help="Which one to import if the Raft log and db.sqlite in an rqlite's data directory differ.",
 )
 @pass_admin
 def import_(
@@ -67,9 +67,9 @@ def import_(
     token: str | None,
     trust: Trust | None,
 ) -> None:
-    """Copy SOURCE into a database, all of it or nothing. The key needs the scope admin.
+    """Copy SOURCE into a database atomically. The key needs the scope admin.
 
-    SOURCE is a SQLite or libSQL file or an SQL script, also packed with gzip, the URL of a libSQL
+    SOURCE is a SQLite or libSQL file or an SQL script (either may be gzipped), the URL of a libSQL
     database, or the data directory of an rqlite 8 that was stopped. It is never changed.
 
     The command prints what it has checked, and a warning for each part of the database that does
@@ -77,16 +77,18 @@ def import_(
 
     SOURCE may also be a folder with a file for each tenant. Then NAME has a *, which stands for
     each file's name without its extension, as in 'shop/*'. Run the command again to resume."""
-    how = _Import(replace=replace, dry_run=dry_run, trust=trust, command_line=admin.command_line)
+    importer = _Importer(
+        replace=replace, dry_run=dry_run, trust=trust, command_line=admin.command_line
+    )
     origin = Remote.of(source, token) if is_url(source) else Path(source)
     if isinstance(origin, Path) and not origin.exists():
         raise click.UsageError(f"{source} does not exist")
     if replace and not dry_run:
         admin.name_cluster()
     if isinstance(origin, Remote) or not origin.is_dir() or (origin / RAFT_LOG).exists():
-        how.one(origin, target(database, admin))
+        importer.import_source(origin, target(database, admin))
     elif database.partition("/")[2].count("*") == 1:
-        how.folder(origin, pattern_target(database, admin))
+        importer.import_folder(origin, pattern_target(database, admin))
     else:
         raise click.UsageError(
             f"{source} is not the data directory of an rqlite. To import each of its files, give a "
@@ -96,54 +98,61 @@ def import_(
 
 @frozen
 class _Existing:
-    """A database before the import."""
+    """What the target database contains before the import, and whether it enforces foreign keys."""
 
     objects: list[str]
-    """The kind and the name of each of its tables, indexes, views and triggers."""
+    """The kind and name of each table, index, view and trigger, such as ``table users``."""
     foreign_keys: bool
 
 
 @frozen
 class _Result:
-    """What has happened to one source, or would happen."""
+    """The outcome of importing one source or, in a dry run, the outcome that an import would
+    have."""
 
     action: str
-    """Such as ``imported`` or ``would be replaced``."""
+    """What was done to the database, in words for the user, such as ``imported`` or ``would be
+    replaced``."""
     findings: Findings
     details: list[str] = Factory(list[str])
-    """A line for each table, index, view and trigger."""
+    """A line of output for each table, index, view and trigger that is created, or in a dry run
+    would be created or dropped."""
     undo: str = ""
-    """The command that undoes a replacement."""
+    """The ``torpor restore`` command that undoes an import with ``--replace``, or an empty
+    string."""
 
     @property
     def outcome(self) -> str:
-        return self.action + (_BROKEN if self.findings.warnings else "")
+        return self.action + (_PARTLY_BROKEN if self.findings.warnings else "")
 
     def summary(self, label: str) -> str:
         return f"{label}: {self.outcome}" + (f"; to undo it: {self.undo}" if self.undo else "")
 
     def remarks(self) -> list[str]:
-        """The lines for the notes and the warnings."""
+        """Return the lines to print for the import's notes and warnings."""
         warnings = [f"warning: {warning}" for warning in self.findings.warnings]
         return [*self.findings.notes, *warnings]
 
 
 @frozen
-class _Import:
-    """The command's options."""
+class _Importer:
+    """Imports one source or a folder of them. Its fields are the options of ``torpor import``."""
 
     replace: bool
     dry_run: bool
     trust: Trust | None
     command_line: Callable[..., str]
-    """Returns the text of another command for the same cluster."""
+    """Builds a ``torpor`` command line that selects the same cluster, for the user to paste."""
 
-    def one(self, origin: Path | Remote, where: Target) -> None:
-        # A wrong key or name is found before a large file is read.
+    def import_source(self, origin: Path | Remote, where: Target) -> None:
+        """Import one source into the database ``where``, and print the result."""
+        # Query the target first, so that a wrong key or name is reported before a large file is
+        # read.
         try:
             existing = _existing(where)
         except Failed:
-            # Replacing a database is also the remedy for one that cannot be read.
+            # --replace is also the remedy for a database that cannot be read, so this error must
+            # not stop it.
             if self.dry_run or not self.replace:
                 raise
             existing = None
@@ -157,10 +166,11 @@ class _Import:
         echo("\n".join(map(line, [*result.details, *checked, *result.remarks()])))
         echo(result.summary(_name(where)))
         if self.dry_run and result.findings.warnings:
-            raise Failed(_CORRECT)
+            raise Failed(_FIX_WARNINGS)
 
-    def folder(self, folder: Path, pattern: Target) -> None:
-        """Import each file, and go on after one that fails."""
+    def import_folder(self, folder: Path, pattern: Target) -> None:
+        """Import each file of a folder into a database of its own. A file that fails is reported,
+        and the remaining files are still imported."""
         files = folders.tenants(folder, pattern.app, pattern.database)
         failures = Failures()
         results: dict[str, _Result] = {}
@@ -168,16 +178,16 @@ class _Import:
             where = evolve(pattern, database=name)
             label = f"[{number}/{len(files)}] {_name(where)}"
             with failures.of(label):
-                result = self._tenant(file, where)
-                own = [line(remark) for remark in result.remarks() if ENFORCED not in remark]
-                echo("\n  ".join([result.summary(label), *own]))
+                result = self._import_tenant(file, where)
+                remarks = [line(remark) for remark in result.remarks() if ENFORCED not in remark]
+                echo("\n  ".join([result.summary(label), *remarks]))
                 results[name] = result
         _summarize(pattern.app, results)
         failures.check("correct that and run the command again, which skips what is imported")
         if self.dry_run and any(result.findings.warnings for result in results.values()):
-            raise Failed(_CORRECT)
+            raise Failed(_FIX_WARNINGS)
 
-    def _tenant(self, file: Path, where: Target) -> _Result:
+    def _import_tenant(self, file: Path, where: Target) -> _Result:
         """Import one file of a folder, unless the database already has its contents."""
         existing = _existing(where)
         with opened(file, self.trust) as source:
@@ -192,24 +202,28 @@ class _Import:
             return self._run(source, where, existing)
 
     def _run(self, source: Source, where: Target, existing: _Existing | None) -> _Result:
-        """Import a source, or only check it."""
-        # An export brings its own setting. Otherwise a database keeps the one that it has.
+        """Upload a source into the database ``where``. In a dry run, only build and check it on
+        this machine."""
+        # A file that Torpor has exported has its own foreign key setting in its trailer. For any
+        # other file, an existing database keeps its setting.
         settings = read_trailer(source.file) or existing
         foreign_keys = not settings or settings.foreign_keys
-        described = report(source, _name(where), foreign_keys=foreign_keys)
+        source_report = report(source, _name(where), foreign_keys=foreign_keys)
         if self.dry_run:
             with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
                 findings = build(source.file, Path(place) / "built", foreign_keys=foreign_keys)
-            findings.notes += described.notes
+            findings.notes += source_report.notes
             dropped = existing.objects if existing else []
             details = [] if existing else [f"would create database {_name(where)}"]
-            details += [f"would drop {each}" for each in dropped]
-            details += [f"would create {each}" for each in described.contents]
+            details += [f"would drop {description}" for description in dropped]
+            details += [f"would create {description}" for description in source_report.contents]
             action = "would be replaced" if dropped else "would be imported"
             return _Result(action, findings, details)
         imported = _upload(where, source, replace=self.replace)
-        findings = Findings(imported.checked, imported.warnings, imported.notes + described.notes)
-        details = [f"created {each}" for each in described.contents]
+        findings = Findings(
+            imported.checked, imported.warnings, imported.notes + source_report.notes
+        )
+        details = [f"created {description}" for description in source_report.contents]
         undo = ""
         if imported.undo and self.replace:
             undo = self.command_line("restore", _name(where), "--at", imported.undo)
@@ -217,24 +231,25 @@ class _Import:
 
 
 def _summarize(app: str, results: dict[str, _Result]) -> None:
-    """Print the last lines of a folder's import, from the result for each database's name."""
+    """Print the summary that ends the import of a folder. ``results`` has the result of each
+    database, by name."""
     checks = Counter(check for result in results.values() for check in result.findings.checked)
     for check, databases in checks.items():
         echo(f"checked {check}, databases: {databases}")
     outcomes = Counter(result.outcome for result in results.values())
     echo("; ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
     with_remarks: list[str] = []
-    with_keys = 0
+    with_foreign_keys = 0
     for name, result in results.items():
         if any(ENFORCED not in remark for remark in result.remarks()):
             with_remarks.append(name)
         if any(ENFORCED in remark for remark in result.remarks()):
-            with_keys += 1
+            with_foreign_keys += 1
     if with_remarks:
         echo(f"read the notes and warnings above for: {', '.join(with_remarks)}")
-    if with_keys:
+    if with_foreign_keys:
         switch = f"torpor set {app}/NAME --foreign-keys off"
-        echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
+        echo(f"the foreign keys of {with_foreign_keys} databases {ENFORCED} {switch}")
 
 
 def _name(where: Target) -> str:
@@ -242,60 +257,67 @@ def _name(where: Target) -> str:
 
 
 def _existing(where: Target) -> _Existing | None:
+    """Return what the database ``where`` contains now, or None if it does not exist."""
     try:
         with where.client() as client:
             if where.database not in client.list(prefix=where.database, limit=1):
                 return None
             database = client.database(where.database)
-            objects = [f"{kind} {name}" for kind, name in database.query(_THERE, wake=False).rows]
+            objects = [
+                f"{kind} {name}" for kind, name in database.query(_LIST_OBJECTS, wake=False).rows
+            ]
             return _Existing(objects, database.settings().foreign_keys)
     except TorporError as error:
         raise _failure(error) from None
 
 
 def _findings_if_imported(where: Target, source: Source, existing: _Existing) -> Findings | None:
-    """Return the findings of an import, if the database has exactly the schema and the rows that
-    the import would give it. So a second run repeats the warnings of the first."""
+    """Return the checks, notes and warnings that importing ``source`` gives, if the database
+    already has exactly the resulting schema and rows. Otherwise return None. With these findings, a
+    second run can skip the file and still repeat the warnings of the first."""
     with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
-        wanted = Path(place) / "wanted"
+        expected = Path(place) / "wanted"
         present = Path(place) / "present"
-        findings = copy(source.file, wanted, 0, foreign_keys=existing.foreign_keys, admin=True)
+        findings = copy(source.file, expected, 0, foreign_keys=existing.foreign_keys, admin=True)
         export(where, present)
-        return findings if digest(wanted) == digest(present) else None
+        return findings if digest(expected) == digest(present) else None
 
 
 def _upload(where: Target, source: Source, *, replace: bool) -> Imported:
     size = source.file.stat().st_size
-    done = 0
+    sent_bytes = 0
 
-    def doing() -> str:
-        return "" if done < size else where.doing() or "checking the file"
+    def current_step() -> str:
+        return "" if sent_bytes < size else where.doing() or "checking the file"
 
     with (
         where.client(LONGEST_S) as client,
-        progress(f"Importing {_name(where)}", size, unit="bytes", doing=doing) as advance,
+        progress(f"Importing {_name(where)}", size, unit="bytes", doing=current_step) as advance,
     ):
 
-        def read(sent: int) -> None:
-            nonlocal done
+        def on_progress(sent: int) -> None:
+            nonlocal sent_bytes
             if sent == size:
                 source.check_unchanged()
-            advance(sent - done)
-            done = sent
+            advance(sent - sent_bytes)
+            sent_bytes = sent
 
         try:
             target = client.database(where.database)
-            return target.import_file(source.file, replace=replace, progress=read)
+            return target.import_file(source.file, replace=replace, progress=on_progress)
         except TorporError as error:
             raise _failure(error) from None
         except KeyboardInterrupt:
-            # This is not raised as Failed, after which a folder's next file would be imported.
-            was_sent = done == size
-            outcome = f"interrupted; {_UNKNOWN if was_sent else 'nothing was imported'}"
+            # This is not raised as Failed, because the import of a folder would then go on with its
+            # next file.
+            was_sent = sent_bytes == size
+            outcome = f"interrupted; {_OUTCOME_UNKNOWN if was_sent else 'nothing was imported'}"
             again = "For a folder, run the command again to import the rest"
             raise click.ClickException(f"{_name(where)}: {outcome}. {again}") from None
 
 
 def _failure(error: TorporError) -> Failed:
-    outcome = _UNKNOWN if error.may_have_committed else "nothing was imported"
+    """Convert a client error into one that ends the command, and that says whether the import may
+    have happened."""
+    outcome = _OUTCOME_UNKNOWN if error.may_have_committed else "nothing was imported"
     return type(failed(error))(f"{outcome}: {error.type}: {error.detail}")

@@ -21,7 +21,7 @@ INSERT: Final = re.compile(
     rf"\s*INSERT INTO\s+(?P<table>{_NAME})\s*(?:\((?P<columns>.*?)\)\s*)??VALUES\s*(?=\()",
     re.IGNORECASE,
 )
-"""The beginning of an INSERT as dumps write it, up to its first row."""
+"""Matches the beginning of an INSERT statement as dumps write it, up to the first row of values."""
 _DIGITS: Final = r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]+)?"
 _NUMBER: Final = re.compile(_DIGITS)
 _NUMBER_AS_TEXT: Final = re.compile(rf"'\s*{_DIGITS}\s*'")
@@ -29,21 +29,25 @@ _COLUMNS: Final = """SELECT c.name, upper(c.type), t.strict
     FROM pragma_table_list(?1) AS t, pragma_table_info(?1) AS c WHERE t.type = 'table'"""
 
 _Column = tuple[str, re.Pattern[str] | None]
-"""The name ``table.column``, and the literals that the column converts, if there are any."""
+"""A column's name as ``table.column``, and a pattern for the literals that SQLite converts when it
+stores them there. The pattern is None if the column converts none."""
 
 
 @define
 class Conversions:
-    """Watches the statements that run on ``database``."""
+    """Observes the statements that a script runs on ``database``, and collects the columns in which
+    SQLite has converted an inserted value between text and number."""
 
     database: Database
     columns: set[str] = Factory(set[str])
     """Each ``table.column`` in which a value was converted."""
     _targets: dict[str, list[_Column]] = Factory(dict[str, list[_Column]])
-    """The columns that an INSERT fills, by the text of its beginning."""
+    """A cache of the columns that an INSERT fills, keyed by the statement's text before its first
+    row."""
 
     def observe(self, sql: str) -> None:
-        """Take note of a statement that has succeeded. Raises apsw.Error."""
+        """Inspect a statement that has succeeded. If it is an INSERT, add each column that has
+        converted one of its literals to :attr:`columns`. Raises apsw.Error."""
         insert = INSERT.match(sql)
         if insert is None:
             self._targets.clear()  # The statement may have changed a table.
@@ -68,7 +72,8 @@ class Conversions:
 
 
 def _converted_by(declared: str, *, strict: bool) -> re.Pattern[str] | None:
-    """Return the literals that a column of this type converts between a text and a number."""
+    """Return a pattern for the literals that a column with this declared type converts between text
+    and number, or None if it converts none. ``strict`` says that the table is STRICT."""
     if "INT" in declared:
         return _NUMBER_AS_TEXT
     if any(word in declared for word in ("CHAR", "CLOB", "TEXT")):
@@ -79,7 +84,8 @@ def _converted_by(declared: str, *, strict: bool) -> re.Pattern[str] | None:
 
 
 def _rows(sql: str, start: int) -> Iterator[list[str]]:
-    """Yield the expressions of each row of the VALUES clause whose first row is at ``start``."""
+    """Yield each row of a VALUES clause, as a list with the SQL text of each value. ``start`` is
+    the offset of the first row in ``sql``."""
     depth = 0
     row = [""]
     for token in lexer.tokens(sql, start):

@@ -25,8 +25,8 @@ _SCHEMES: Final = {
 _URL: Final = re.compile(rf"({'|'.join(_SCHEMES)})://")
 _TIMEOUT: Final = httpx.Timeout(LATE_S, connect=30)
 _QUERY: Final = {"preserve_row_ids": "true"}
-"""Without this, sqld's dump numbers the rows anew, and a full-text index with external content then
-points to the wrong ones."""
+"""The query parameters for a dump. Without ``preserve_row_ids``, sqld renumbers the rows, and a
+full-text index with external content then points to the wrong ones."""
 
 
 def is_url(source: str) -> bool:
@@ -38,12 +38,13 @@ class Remote:
     """A database on a libSQL server."""
 
     url: str
-    """Its HTTP address. It has no credentials, so messages may show it."""
+    """The database's HTTP URL. It contains no credentials, so messages may show it."""
     token: str | None = field(repr=False)
 
     @classmethod
     def of(cls, url: str, token: str | None) -> Remote:
-        """Read a URL as libSQL's clients do, with its parameters ``authToken`` and ``tls``."""
+        """Parse a URL as libSQL's clients do, including its parameters ``authToken`` and ``tls``.
+        An ``authToken`` takes precedence over ``token``. Raises :class:`Failed`."""
         try:
             parts = urlsplit(url)
         except ValueError as error:
@@ -51,18 +52,19 @@ class Remote:
         if "@" in parts.netloc:
             raise Failed("the URL has a user name or a password: give a token with --token instead")
         parameters = {name: values[-1] for name, values in parse_qs(parts.query).items()}
-        plain = parts.scheme == "libsql" and parameters.get("tls") == "0"
-        scheme = "http" if plain else _SCHEMES[parts.scheme]
+        without_tls = parts.scheme == "libsql" and parameters.get("tls") == "0"
+        scheme = "http" if without_tls else _SCHEMES[parts.scheme]
         path = parts.path.rstrip("/")
         token = parameters.get("authToken", token or "").strip()
-        # An HTTP library would repeat an invalid header in its error message.
+        # Reject an invalid token here, because the HTTP library's error message would reveal it.
         if not (token.isascii() and token.isprintable()):
             raise Failed("the token has a line break or another invalid character: copy it again")
         return cls(f"{scheme}://{parts.netloc}{path}", token or None)
 
     def download(self, into: Path) -> None:
-        """Write the dump to a file. Raises :class:`Failed` and OSError. If the server ends its
-        response early without an error, the missing COMMIT shows that when the dump is loaded."""
+        """Download the database's SQL dump into a file. Raises :class:`Failed` and OSError. A
+        response that ends early without an error is not detected here, but when the dump is loaded,
+        because its COMMIT is missing."""
         try:
             with (
                 progress(f"Downloading {self.url}", unit="bytes") as advance,

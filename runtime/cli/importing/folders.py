@@ -1,4 +1,5 @@
-"""Finds the files of a folder of tenants, and the names of their databases."""
+"""Lists the files to import from a folder that has one for each tenant, and derives a database name
+from each file name."""
 
 from __future__ import annotations
 
@@ -12,8 +13,9 @@ from torpor.cli.output import echo
 
 _EXTENSIONS: Final = ("db", "db3", "sqlite", "sqlite3", "sql", "dump")
 _SOURCE: Final = re.compile(rf"(.+)\.(?:{'|'.join(_EXTENSIONS)})(?:\.gz)?", re.IGNORECASE)
-_BESIDE: Final = ("-wal", "-shm", "-journal")
-"""SQLite's own files beside a database, which are read with it."""
+_AUXILIARY_SUFFIXES: Final = ("-wal", "-shm", "-journal")
+"""The suffixes of SQLite's auxiliary files. Such a file is read together with its database, and is
+not a source itself."""
 
 
 def tenants(folder: Path, app: str, pattern: str) -> dict[str, Path]:
@@ -27,12 +29,12 @@ def tenants(folder: Path, app: str, pattern: str) -> dict[str, Path]:
     endings = ", ".join(f".{extension}" for extension in _EXTENSIONS)
     files: dict[str, Path] = {}
     for entry in entries:
-        if entry.name.startswith(".") or entry.name.endswith(_BESIDE):
+        if entry.name.startswith(".") or entry.name.endswith(_AUXILIARY_SUFFIXES):
             continue
-        if entry.is_dir() or not (found := _SOURCE.fullmatch(entry.name)):
+        if entry.is_dir() or not (match := _SOURCE.fullmatch(entry.name)):
             echo(f"skipped {entry}: it is not a file that ends with {endings}", err=True)
             continue
-        name = pattern.replace("*", found[1])
+        name = pattern.replace("*", match[1])
         try:
             DatabaseName(app, name)
         except InvalidName as error:

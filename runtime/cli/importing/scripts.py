@@ -26,25 +26,29 @@ from runtime.sandbox.files.sqlite_file import connected, count
 from torpor.cli.progress import progress
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")
-"""Only such a line can end a statement or a comment. Asking SQLite after every line would take
-quadratic time for a long statement."""
+"""Matches a line that may end a statement or a comment. Only after such a line is SQLite asked
+whether the statement is complete, because asking after every line would take quadratic time for a
+long statement."""
 _TERMINATORS: Final = ("go", "/")
-"""The shell takes a line with only one of these for a semicolon."""
+"""The sqlite3 shell treats a line that has only one of these words as a semicolon."""
 _DISPLAY: Final = re.compile(
     r"\.(bail|binary|changes|crlf|crnl|databases|dump|echo|eqp|explain|fullschema|head(ers?)?"
     r"|indexes|indices|mode|nullvalue|print|prompt|schema|separator|show|stats|tables?|timeout"
     r"|timer|version|width|dbconfig\s+(defensive|dqs_d[dm]l|trusted_schema))(\s|$)"
 )
-"""The shell's commands that have no effect on the database."""
+"""Matches the dot commands of the sqlite3 shell that have no effect on the database. They are
+skipped."""
 _QUIT: Final = re.compile(r"\.(q|quit|exit)(\s|$)")
 _NOT_UTF_8: Final = re.compile("[\udc80-\udcff]")
 """The characters that stand for undecodable bytes, with Python's ``surrogateescape``."""
 
 _IGNORED_PRAGMAS: Final = ("encoding", "journal_mode", "locking_mode", "synchronous")
-"""These choose how the file is stored, which an import does not keep."""
+"""Pragmas that are ignored in a script. They choose how the file is stored, which an import does
+not preserve."""
 _DIRECTORY_PRAGMAS: Final = ("temp_store_directory", "data_store_directory")
-_SCRATCH: Final = ("", ":memory:")
-"""The names of temporary databases. VACUUM attaches one."""
+_TEMPORARY_NAMES: Final = ("", ":memory:")
+"""The file names that denote a temporary database. A script may attach only these, which VACUUM
+needs to do."""
 
 _SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
 _HAS_SEQUENCES: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"
@@ -53,14 +57,15 @@ _IGNORE: Final = re.compile(r"\bignore\b", re.IGNORECASE)
 
 _RQLITE_BEGINS: Final = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
 _NOT_RQLITE: Final = re.compile(r'INSERT INTO [^"]|CREATE TABLE IF NOT EXISTS ')
-"""Dumps of sqlite3 and sqld begin like those of rqlite, but only they have such statements."""
-_NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
+"""Matches statements which show that a dump was written by sqlite3 or sqld, and not by rqlite. The
+first two lines of their dumps are the same."""
+_OMITTED_BY_RQLITE: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
 """Finds the tables that have 500 columns or more, or quotes in their names. A dump of rqlite 8.26.7
 silently omits the rows of such tables."""
-_BY_SHELL: Final = "load it with sqlite3, and import the file that this writes"
-_BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
+_ADVISE_SHELL: Final = "load it with sqlite3, and import the file that this writes"
+_ADVISE_BINARY_FILE: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 
 
 def load(script: Path, into: Path) -> list[str]:
@@ -90,18 +95,20 @@ def load(script: Path, into: Path) -> list[str]:
 
 @define
 class _Loader:
-    """The connection on which a script runs, and what its statements have shown so far."""
+    """Runs the statements of a script on a new database, and remembers what is needed to tell at
+    the end whether the script was complete."""
 
     database: Any
     conversions: Conversions
     may_be_rqlite: bool
     has_committed: bool = False
     postponed: list[tuple[int, str]] = Factory(list[tuple[int, str]])
-    """A dump may fill sqlite_sequence before a table has created it. Those statements run last."""
+    """Statements on sqlite_sequence, with their line numbers, that run at the end of the script. A
+    dump may fill that table before any table with AUTOINCREMENT has created it."""
     changes: list[str] = Factory(list[str])
 
     def prepare(self) -> None:
-        # Without these, a script that has no BEGIN would wait for the disk after each row.
+        # Without these pragmas, a script that has no BEGIN would wait for the disk after each row.
         self.database.execute(
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = 0"
         ).fetchall()
@@ -111,8 +118,10 @@ class _Loader:
         self.database.authorizer = self._authorize
 
     def _authorize(self, action: int, subject: str | None, *_details: object) -> int:
-        """Keep the script away from other files. The connection has no function that opens one."""
-        if action == apsw.SQLITE_ATTACH and subject not in _SCRATCH:  # also VACUUM INTO
+        """The SQLite authorizer for the script. It denies ATTACH and the pragmas that could reach
+        other files; no SQL function on this connection opens a file. It also ignores
+        :data:`_IGNORED_PRAGMAS`, and records each COMMIT."""
+        if action == apsw.SQLITE_ATTACH and subject not in _TEMPORARY_NAMES:  # also VACUUM INTO
             return apsw.SQLITE_DENY
         if action == apsw.SQLITE_PRAGMA and str(subject).lower() in _DIRECTORY_PRAGMAS:
             return apsw.SQLITE_DENY
@@ -123,18 +132,21 @@ class _Loader:
         return apsw.SQLITE_OK
 
     def run(self, number: int, statement: str) -> None:
-        """Run the statement that begins in the line ``number``."""
+        """Run one statement of the script, unless it has to be skipped or postponed. ``number`` is
+        its first line's number, for error messages."""
         if self.may_be_rqlite and _NOT_RQLITE.match(statement):
             self.may_be_rqlite = False
-        # After a VACUUM, libSQL has duplicate keys in this table, which the import drops anyway.
+        # Skip the rows of libSQL's table of vector indexes. After a VACUUM they have duplicate
+        # keys, and the import drops that table anyway.
         if _inserts_only_into(import_libsql.VECTOR_INDEXES, statement):
             return
-        # A script with OR IGNORE may rely on a CHECK to skip rows. Dumps have it only in triggers,
-        # which come after their rows.
+        # A statement with OR IGNORE may rely on a CHECK to skip rows, so checks are enforced from
+        # here on. That does not affect dumps: they have OR IGNORE only in triggers, which come
+        # after their rows.
         if _has_or_ignore(statement):
             self.database.execute("PRAGMA ignore_check_constraints = OFF")
         is_only_sequence = _SEQUENCE.match(statement) and len(lexer.split(statement, 1)) == 1
-        if is_only_sequence and (self.postponed or not self._finds(_HAS_SEQUENCES)):
+        if is_only_sequence and (self.postponed or not self._returns_rows(_HAS_SEQUENCES)):
             self.postponed.append((number, statement))
         else:
             self._execute(number, statement)
@@ -155,33 +167,36 @@ class _Loader:
             if isinstance(error, apsw.ConstraintError):
                 advice = import_libsql.VIOLATION
             elif self.may_be_rqlite:
-                advice = f"correct the script, or if rqlite wrote it, {_BINARY}"
+                advice = f"correct the script, or if rqlite wrote it, {_ADVISE_BINARY_FILE}"
             else:
-                advice = f"correct the script, or {_BY_SHELL}"
+                advice = f"correct the script, or {_ADVISE_SHELL}"
             raise _invalid(number, f"{error}: {advice}", sql) from None
         self.conversions.observe(sql)
 
     def finish(self) -> None:
-        """Raise :class:`ApiError` if the script shows that a part of the database is missing."""
+        """Run the postponed statements at the end of the script. Raises :class:`ApiError` if the
+        script was truncated or empty, or may be an rqlite dump that has omitted the rows of a
+        table."""
         if self.database.in_transaction:
             raise ApiError("invalid-file", "it is cut short: it has a BEGIN without a COMMIT")
         # A dump that is cut before its BEGIN, or ends with ROLLBACK, is not an empty database.
-        if not self.has_committed and not self._finds("SELECT 1 FROM sqlite_schema"):
+        if not self.has_committed and not self._returns_rows("SELECT 1 FROM sqlite_schema"):
             raise ApiError("invalid-file", "it is empty or cut short: it creates no table")
         # If the last table with AUTOINCREMENT was dropped, there is no sqlite_sequence to fill.
-        if self._finds(_HAS_SEQUENCES):
+        if self._returns_rows(_HAS_SEQUENCES):
             for number, statement in self.postponed:
                 self._execute(number, statement)
-        # SQLite leaves the file empty until something is written.
-        if not self._finds("SELECT 1 FROM pragma_page_count WHERE page_count"):
+        # SQLite leaves a new file empty until something is written, so force it to write the
+        # header.
+        if not self._returns_rows("SELECT 1 FROM pragma_page_count WHERE page_count"):
             self.database.execute("PRAGMA user_version = 0")
         if self.may_be_rqlite:
-            for (table,) in self.database.execute(_NOT_DUMPED).fetchall():
+            for (table,) in self.database.execute(_OMITTED_BY_RQLITE).fetchall():
                 if not count(self.database, table):
                     detail = f"table {table} is empty, and rqlite dumps no rows of such a table"
-                    raise ApiError("invalid-file", f"{detail}: {_BINARY}")
+                    raise ApiError("invalid-file", f"{detail}: {_ADVISE_BINARY_FILE}")
 
-    def _finds(self, query: str) -> bool:
+    def _returns_rows(self, query: str) -> bool:
         return bool(self.database.execute(query).fetchall())
 
 
@@ -199,45 +214,51 @@ def _has_or_ignore(sql: str) -> bool:
 
 
 def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
-    """Group the lines as the shell does, and yield each group with the number of its first line. A
-    group ends where a line ends with a complete statement."""
-    held: list[str] = []
-    first = 1
-    in_text = False
-    for number, given in enumerate(lines, 1):
-        line = given if held else given.removeprefix("\ufeff")
+    """Group a script's lines as the sqlite3 shell does, and yield the number of each group's first
+    line with the group's text. A group ends with the first line that ends with a complete
+    statement."""
+    pending: list[str] = []
+    first_number = 1
+    in_literal = False
+    for number, raw_line in enumerate(lines, 1):
+        line = raw_line if pending else raw_line.removeprefix("\ufeff")
         if "\0" in line:
             detail = f"it is not an SQLite database, nor SQL in UTF-8: line {number} has a NUL byte"
             raise ApiError("invalid-file", detail)
-        if not held:
-            first = number
+        if not pending:
+            first_number = number
             if _QUIT.match(line):
                 return
             if line.startswith("#") or _DISPLAY.match(line):
                 continue
             if line.startswith("."):
-                raise _invalid(number, f"an import does not run this command: {_BY_SHELL}", line)
-        # Checking the statement after each line of a long text would take quadratic time.
-        if in_text and "'" not in line.replace("''", ""):
-            held.append(line)
+                raise _invalid(
+                    number, f"an import does not run this command: {_ADVISE_SHELL}", line
+                )
+        # This line lies wholly within a string literal. Checking the statement after each such line
+        # would take quadratic time.
+        if in_literal and "'" not in line.replace("''", ""):
+            pending.append(line)
             continue
-        ends = line.strip().lower() in _TERMINATORS and _is_complete("".join([*held, ";"]))
-        held.append(re.sub(r"\S+", ";", line) if ends else line)
-        in_text = False
-        if ends or len(held) == 1 or _MAY_END.search(line):
-            if _is_complete(text := "".join(held)):
-                yield first, _joined(held)
-                held = []
+        is_terminator = line.strip().lower() in _TERMINATORS and _is_complete(
+            "".join([*pending, ";"])
+        )
+        pending.append(re.sub(r"\S+", ";", line) if is_terminator else line)
+        in_literal = False
+        if is_terminator or len(pending) == 1 or _MAY_END.search(line):
+            if _is_complete(text := "".join(pending)):
+                yield first_number, _joined(pending)
+                pending = []
             else:
                 tokens = list(lexer.tokens(text))
                 last = tokens[-1] if tokens else ""
-                in_text = last.startswith("'") and last.count("'") % 2 == 1
-    if held:
-        yield first, _joined(held)
+                in_literal = last.startswith("'") and last.count("'") % 2 == 1
+    if pending:
+        yield first_number, _joined(pending)
 
 
 def _is_complete(text: str) -> bool:
-    """Whether the text has only complete statements, comments and white space."""
+    """Return whether the text has only complete statements, comments and white space."""
     return apsw.complete(f";{text}".encode(errors="replace").decode())
 
 
@@ -251,12 +272,13 @@ def _joined(lines: list[str]) -> str:
 
 
 def _as_unicode(number: int, statement: str) -> str:
-    """Return a statement that apsw accepts. SQLite stores text that is not UTF-8 as it is, so each
-    such literal becomes an expression for the same bytes."""
+    """Return the statement without undecodable bytes, which apsw would reject. SQLite can store
+    text that is not UTF-8, so each such literal is replaced by an expression that gives the same
+    bytes. ``number`` is the line number for error messages."""
     if statement.isascii() or not _NOT_UTF_8.search(statement):
         return statement
     pieces: list[str] = []
-    done = 0
+    copied_to = 0
     for begin, end in lexer.spans(statement):
         token = statement[begin:end]
         if not _NOT_UTF_8.search(token):
@@ -264,10 +286,10 @@ def _as_unicode(number: int, statement: str) -> str:
         if not token.startswith("'"):
             raise _invalid(number, "a name is not UTF-8: convert the script with iconv", token)
         text = lexer.unquoted(token).encode(errors="surrogateescape")
-        pieces += [statement[done:begin], f"('' || x'{text.hex()}')"]
-        done = end
+        pieces += [statement[copied_to:begin], f"('' || x'{text.hex()}')"]
+        copied_to = end
     # The remaining bytes are in comments.
-    return _NOT_UTF_8.sub("\ufffd", "".join([*pieces, statement[done:]]))
+    return _NOT_UTF_8.sub("\ufffd", "".join([*pieces, statement[copied_to:]]))
 
 
 def _invalid(number: int, problem: str, text: str) -> ApiError:

@@ -1,8 +1,8 @@
-"""Opens what shall be imported as a SQLite database, and never changes it.
+"""Opens the source of an import as a SQLite database, without ever changing the source.
 
 SQLite writes beside a file that has a log, even to read it, and rqlited rewrites its directory when
-it starts. So both work on a temporary copy. What is only in a log is never left out.
-"""
+it starts. So both work on a temporary copy. Writes that are only in a write-ahead log or a Raft log
+are never silently left out."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ from runtime.sandbox.files.import_libsql import normalised
 from runtime.sandbox.files.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
 from torpor.cli.errors import Failed
 
-_RQLITES: Final = "db.sqlite"
+_RQLITE_FILE: Final = "db.sqlite"
 _LOGS: Final = ("-wal", "-journal")
 _GZIP: Final = b"\x1f\x8b"
-_REFERS: Final = "SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name)"
+_HAS_FOREIGN_KEYS: Final = "SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name)"
 _TABLES: Final = "SELECT name FROM pragma_table_list WHERE type = 'table' AND schema = 'main'"
-_STORED: Final = """SELECT name, wr FROM pragma_table_list WHERE type IN ('table', 'shadow')
+_STORED_TABLES: Final = """SELECT name, wr FROM pragma_table_list WHERE type IN ('table', 'shadow')
     AND schema = 'main' AND name != 'sqlite_schema' ORDER BY name"""
-_NAMED: Final = 5
-"""The most tables that one error message names."""
+_MAX_NAMED_TABLES: Final = 5
+"""The maximum number of tables that one error message names."""
 
 Trust = Literal["log", "file"]
 _Stamps = dict[str, tuple[int, int, int]]
@@ -51,19 +51,19 @@ _Stamps = dict[str, tuple[int, int, int]]
 
 @frozen
 class Source:
-    """An open database."""
+    """The source of an import, converted to a SQLite file and opened for reading."""
 
     database: Database
     file: Path
     """The SQLite file that has the whole database, without a separate log."""
     path: Path
-    """What the user has named, or the download of it."""
+    """The file or directory that the user has named or, for a URL, the downloaded dump."""
     stamps: _Stamps
     """The inode, size and modification time of the source's file and of its logs, from before the
     first byte was read."""
     changes: list[str]
-    """A sentence for each definition of libSQL that was translated, and for each column whose
-    values a script has converted."""
+    """Notes for the user: a sentence for each libSQL schema definition that was translated for
+    SQLite, and for each column whose values changed their type when the script ran."""
 
     def check_unchanged(self) -> None:
         """Raise :class:`Failed` if the source has changed since it was opened. No lock is taken, so
@@ -79,7 +79,7 @@ def opened(origin: Path | Remote, trust: Trust | None = None) -> Generator[Sourc
     block."""
     name = origin.url if isinstance(origin, Remote) else origin
     if trust is not None and not (isinstance(origin, Path) and origin.is_dir()):
-        raise Failed(f"--trust is for the data directory of an rqlite, and {name} is none")
+        raise Failed(f"--trust is for the data directory of an rqlite, and {name} is not one")
     try:
         with tempfile.TemporaryDirectory(prefix="torpor-import-") as directory:
             place = Path(directory)
@@ -105,8 +105,9 @@ def opened(origin: Path | Remote, trust: Trust | None = None) -> Generator[Sourc
 
 
 def _as_file(path: Path, place: Path, trust: Trust | None) -> tuple[Path, list[str]]:
-    """Return a SQLite file without a log that has everything: the source itself, or one in
-    ``place``. The list has what was changed in a script."""
+    """Return a SQLite file that has all of the source's data and needs no separate log. It is
+    either the source itself or a new file in the directory ``place``. Also return the notes on what
+    was changed while a script was loaded."""
     copy = place / "copy.sqlite"
     if path.is_dir():
         with stopped(path):
@@ -114,20 +115,21 @@ def _as_file(path: Path, place: Path, trust: Trust | None) -> tuple[Path, list[s
         return _plain(file, place), []
     if not path.is_file():
         raise Failed(f"{path} is not an ordinary file: save it as one first")
-    if path.name == _RQLITES and path.with_name(RAFT_LOG).exists():
+    if path.name == _RQLITE_FILE and path.with_name(RAFT_LOG).exists():
         raise Failed(f"{path} may lack writes that are in Raft's log: import {path.parent} instead")
-    if _head(path).startswith(_GZIP):
+    if _header(path).startswith(_GZIP):
         with gzip.open(path) as packed, (place / "unpacked").open("wb") as unpacked:
             shutil.copyfileobj(packed, unpacked)
         path = place / "unpacked"
-    if _head(path).startswith(MAGIC):
+    if _header(path).startswith(MAGIC):
         return _plain(_with_its_log(path, copy), place), []
     return copy, scripts.load(path, copy)
 
 
 def _plain(file: Path, place: Path) -> Path:
-    """The file itself, or the tenant's database if it is the file of one of Torpor's replicas."""
-    if not is_outer_file(_head(file)):
+    """Return ``file`` if it is an ordinary SQLite file. If it is the file of a Torpor replica,
+    export the tenant's database from it into the directory ``place``, and return the export."""
+    if not is_outer_file(_header(file)):
         return file
     try:
         with outer.opened(file) as replica:
@@ -138,8 +140,10 @@ def _plain(file: Path, place: Path) -> Path:
 
 
 def _with_its_log(path: Path, copy: Path) -> Path:
+    """Return ``path`` if it has no write-ahead log or journal. Otherwise copy it with those files
+    to ``copy``, let SQLite apply them, and return the copy."""
     endings = _stamps(path)
-    if len(endings) == 1 or not _head(path).startswith(MAGIC):
+    if len(endings) == 1 or not _header(path).startswith(MAGIC):
         return path
     for ending in endings:
         shutil.copyfile(f"{path}{ending}", f"{copy}{ending}")
@@ -156,27 +160,27 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
     may give other rows than rqlited had, because the log is applied without foreign keys, random
     values are drawn again, and a snapshot that failed has lost rows. So rqlited's own file has to
     agree with the replay, unless the user chooses one of the two."""
-    own = directory / _RQLITES
+    rqlited_file = directory / _RQLITE_FILE
     replayed = place / "replayed.sqlite"
-    if trust != "log" and not own.exists():
+    if trust != "log" and not rqlited_file.exists():
         raise Failed(
-            f"{directory} has no {_RQLITES}. If rqlited ran with -on-disk-path, copy that file and "
-            f"its -wal here as {_RQLITES} and {_RQLITES}-wal. If it is lost, --trust log applies "
-            "Raft's log; times and random values in it come out anew"
+            f"{directory} has no {_RQLITE_FILE}. If rqlited ran with -on-disk-path, copy that file "
+            f"and its -wal here as {_RQLITE_FILE} and {_RQLITE_FILE}-wal. If it is lost, "
+            "--trust log applies Raft's log; times and random values in it are then computed again"
         )
     if trust == "file":
-        return _with_its_log(own, place / "own")
+        return _with_its_log(rqlited_file, place / "own")
     replay(find_binary(), directory, replayed)
     if trust == "log":
         with _reading(replayed) as database:
-            if database.execute(_REFERS).fetchall():
+            if database.execute(_HAS_FOREIGN_KEYS).fetchall():
                 raise Failed(
-                    f"{directory} has foreign keys, which its log would pass over: start rqlited "
-                    "on it, and import a backup"
+                    f"{directory} has foreign keys, which a replay of its log ignores: start "
+                    "rqlited on it, and import a backup"
                 )
-    elif digest(replayed) != digest(file := _with_its_log(own, place / "own")):
+    elif digest(replayed) != digest(file := _with_its_log(rqlited_file, place / "own")):
         raise Failed(
-            f"{directory}: its log does not lead to the rows in its {_RQLITES}. "
+            f"{directory}: its log does not lead to the rows in its {_RQLITE_FILE}. "
             f"{_difference(replayed, file)}. The file may lack writes after a loss of power, or if "
             "rqlited was started again without a quorum: then choose --trust log. Otherwise it has "
             "what clients saw: choose --trust file"
@@ -185,15 +189,20 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
 
 
 def _difference(replayed: Path, file: Path) -> str:
-    by_log = _counts(replayed)
-    in_file = _counts(file)
+    """Return a sentence that names the tables whose row counts differ between the two files."""
+    by_log = _row_counts(replayed)
+    in_file = _row_counts(file)
     tables = [table for table in by_log | in_file if by_log.get(table) != in_file.get(table)]
     sentences = [
         f"{table} has {by_log.get(table, 'no')} rows by the log, "
         f"{in_file.get(table, 'no')} in the file"
-        for table in tables[:_NAMED]
+        for table in tables[:_MAX_NAMED_TABLES]
     ]
-    more = [f"{len(tables) - _NAMED} more tables differ"] if len(tables) > _NAMED else []
+    more = (
+        [f"{len(tables) - _MAX_NAMED_TABLES} more tables differ"]
+        if len(tables) > _MAX_NAMED_TABLES
+        else []
+    )
     return (
         f"Table {'; '.join(sentences + more)}"
         if sentences
@@ -201,25 +210,27 @@ def _difference(replayed: Path, file: Path) -> str:
     )
 
 
-def _counts(file: Path) -> dict[str, int]:
+def _row_counts(file: Path) -> dict[str, int]:
     with _reading(file) as database:
         return {name: count(database, name) for (name,) in database.execute(_TABLES).fetchall()}
 
 
 def digest(file: Path) -> bytes:
-    """A hash of a database's schema, rows, row ids and version fields."""
+    """Return a SHA-256 of a database's schema, rows, row ids, ``user_version`` and
+    ``application_id``, for comparing the contents of two files."""
     hashed = hashlib.sha256()
     with _reading(file) as database:
         schema = "SELECT name, sql FROM sqlite_schema ORDER BY name"
         hashed.update(repr(database.execute(schema).fetchall()).encode())
         versions = "SELECT * FROM pragma_user_version, pragma_application_id"
         hashed.update(repr(database.execute(versions).fetchall()).encode())
-        for table, without_rowid in database.execute(_STORED).fetchall():
+        for table, without_rowid in database.execute(_STORED_TABLES).fetchall():
             names = database.execute("SELECT name FROM pragma_table_info(?)", [table]).fetchall()
             columns = [quoted(name) for (name,) in names]
             if not without_rowid:
                 columns.append("_rowid_")
-            # Text need not be Unicode, so it is read as hexadecimal digits, marked as text.
+            # Text need not be valid UTF-8, so it is read as hexadecimal digits. The result is still
+            # text, so it differs from a blob with the same bytes.
             values = ",".join(f"iif(typeof({c}) = 'text', hex({c}), {c})" for c in columns[:2000])
             for row in database.execute(f"SELECT {values} FROM {quoted(table)} NOT INDEXED"):  # noqa: S608 (quoted)
                 hashed.update(repr(row).encode())
@@ -231,7 +242,7 @@ def _reading(file: Path) -> AbstractContextManager[Database]:
     return connected(immutable(file))
 
 
-def _head(file: Path) -> bytes:
+def _header(file: Path) -> bytes:
     with file.open("rb") as start:
         return start.read(HEADER)
 
@@ -242,6 +253,6 @@ def _stamps(path: Path) -> _Stamps:
     stamps: _Stamps = {}
     for ending in (f"/{RAFT_LOG}",) if path.is_dir() else ("", *_LOGS):
         file = Path(f"{path}{ending}")
-        if file.exists() and (found := file.stat()).st_size:
-            stamps[ending] = (found.st_ino, found.st_size, found.st_mtime_ns)
+        if file.exists() and (stat := file.stat()).st_size:
+            stamps[ending] = (stat.st_ino, stat.st_size, stat.st_mtime_ns)
     return stamps

@@ -1,5 +1,5 @@
-"""Runs a cluster of nodes in subprocesses, formed as an operator would form it: the first node
-founds it, and the others get its secret and its address."""
+"""Runs a cluster of nodes in subprocesses. The cluster is formed as an operator would form it: the
+first node founds it, and the others are given the cluster secret and the first node's address."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ async def spawned_cluster(
             place.mkdir(parents=True)
             log = place / "node.log"
             block = blocks[number - 1]
-            its = sections(place, keys, log=log, block=block)
+            node_settings = sections(place, keys, log=log, block=block)
             for section, values in settings.items():
-                its[section] = {**its.get(section, {}), **values}
+                node_settings[section] = {**node_settings.get(section, {}), **values}
             if founder is not None:
-                join(its, founder)
-            config = write_settings(place / "node.yaml", its)
+                join(node_settings, founder)
+            config = write_settings(place / "node.yaml", node_settings)
             arguments = () if founder is not None else ("--found",)
             return await stack.enter_async_context(
                 spawned(config, *arguments, data=place / "data", stderr=None)
@@ -69,36 +69,41 @@ async def spawned_cluster(
         yield nodes
 
 
-def join(its: dict[str, dict[str, Any]], founder: SpawnedNode) -> None:
-    """Change a node's settings so that it joins the cluster of the founder."""
-    its["discovery"] = its.get("discovery", {}) | {"bootstrap_peers": founder.status()["addresses"]}
-    its["security"]["cluster_secret_file"] = str(founder.data / DIRECTORY / SECRET)
+def join(settings: dict[str, dict[str, Any]], founder: SpawnedNode) -> None:
+    """Change a node's settings in place, so that the node joins the cluster of ``founder``."""
+    settings["discovery"] = settings.get("discovery", {}) | {
+        "bootstrap_peers": founder.status()["addresses"]
+    }
+    settings["security"]["cluster_secret_file"] = str(founder.data / DIRECTORY / SECRET)
 
 
 async def formed(nodes: Sequence[SpawnedNode]) -> None:
     """Wait until every node sees all others as live, knows their names, and has finished syncing
     (P61). Raises :class:`NodeDidNotStart` after :data:`FORMED_WITHIN` seconds."""
     with trio.move_on_after(FORMED_WITHIN):
-        names = sorted([_given_name(await node_rpc(node, "status")) for node in nodes])
+        names = sorted([_configured_name(await node_rpc(node, "status")) for node in nodes])
         for node in nodes:
-            while not await _in_step(node, names):  # noqa: ASYNC110 (no callback)
+            while not await _sees_all_nodes(node, names):  # noqa: ASYNC110 (no callback)
                 await trio.sleep(_POLL_INTERVAL)
         return
     raise NodeDidNotStart(f"the nodes do not see each other as live after {FORMED_WITHIN:g} s")
 
 
-async def _in_step(node: SpawnedNode, names: list[str]) -> bool:
+async def _sees_all_nodes(node: SpawnedNode, names: list[str]) -> bool:
+    """Return whether the node has finished syncing, and sees exactly the nodes with these sorted
+    names as eligible."""
     status = await node_rpc(node, "status")
-    seen = sorted(_given_name(peer) for peer in status["peers"] if peer["eligible"])
+    seen = sorted(_configured_name(peer) for peer in status["peers"] if peer["eligible"])
     return not status["syncing"] and seen == names
 
 
-def _given_name(described: Mapping[str, Any]) -> str:
-    """Return a node's name without the end of its peer id, which only tells namesakes apart."""
-    return described["name"].partition("@")[0]
+def _configured_name(node_status: Mapping[str, Any]) -> str:
+    """Return a node's name as it is configured. A status appends ``@`` and the end of the peer id
+    if several nodes have the same name, and that suffix is removed."""
+    return node_status["name"].partition("@")[0]
 
 
 async def node_rpc(node: SpawnedNode, do: str, **arguments: object) -> Any:
-    """Send an operator's request to a node's control socket, as the CLI does, and return the
-    response."""
+    """Run the operation named ``do`` through a node's control socket, as the ``torpor`` command
+    does, and return the decoded response."""
     return await threads.run(lambda: request(node.data, do, **arguments))

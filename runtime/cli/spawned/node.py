@@ -28,39 +28,41 @@ from runtime.node.life import STATUS
 
 START_TIMEOUT: Final = 30.0
 STOP_TIMEOUT: Final = 30.0
-"""Seconds from SIGTERM until a node is killed. That is twice as long as a node promises to take."""
+"""Seconds from SIGTERM until a node is killed. This is twice the time within which a node promises
+to shut down."""
 Start = Callable[[Sequence[str], Mapping[str, str], int | None], Awaitable[trio.Process]]
-"""Starts a process that is a node, with its arguments, its environment and the descriptor of its
-standard error (None: ours)."""
-_BLOCK: Final = 64
+"""A function that starts a node's process. It takes the command-line arguments, the environment,
+and the file descriptor for standard error (None to inherit that of this process)."""
+_PORTS_PER_RANGE: Final = 64
 _LOWEST: Final = 15_000
 _HIGHEST: Final = 32_000
-"""Port blocks are chosen between these bounds, below the ports that Linux gives to outgoing
-connections."""
+"""Port ranges are chosen between :data:`_LOWEST` and this port. That is below the ephemeral ports,
+which Linux gives to outgoing connections."""
 
 
 class NodeDidNotStart(Exception):
-    """A node exited or timed out before it served, or there were no ports for it."""
+    """A node exited or timed out before it began to serve, or no free ports were found for it."""
 
 
 @frozen
 class PortBlock:
-    """The ports for the databases of one node, as inclusive ranges. The first of ``raft`` is the
-    node's Raft port, and the others are rqlited's on loopback."""
+    """The ports that one node uses for its databases, as two inclusive ranges. The first port of
+    ``raft`` is the node's own Raft port. All other ports are for its rqlited processes, on
+    loopback."""
 
     http: Range
     raft: Range
     host: str = "127.0.0.1"
-    """The node's address."""
+    """The IP address on which the node listens for other nodes."""
 
 
 def port_blocks(
-    count: int, http: int = _BLOCK, raft: int = _BLOCK, *, reserved: int = 0
+    count: int, http: int = _PORTS_PER_RANGE, raft: int = _PORTS_PER_RANGE, *, reserved: int = 0
 ) -> list[PortBlock]:
     """Choose disjoint, mostly free port ranges for several nodes of one machine.
 
-    Only every eighth port is probed here, and the nodes' Raft ports. Each node skips those of the
-    others that turn out to be in use.
+    Only every eighth port and each node's Raft port are probed here. If one of the remaining ports
+    turns out to be in use, its node skips it.
 
     Args:
         count: The number of nodes.
@@ -76,12 +78,12 @@ def port_blocks(
         first = random.randrange(_LOWEST, _HIGHEST - size + 1)
         if first <= reserved < first + size:
             continue
-        firsts = range(first, first + size, http + raft)
-        probed = (*range(first, first + size, 8), *(start + http for start in firsts))
+        block_starts = range(first, first + size, http + raft)
+        probed = (*range(first, first + size, 8), *(start + http for start in block_starts))
         if all(can_bind("127.0.0.1", port) for port in probed):
             return [
                 PortBlock((start, start + http - 1), (start + http, start + http + raft - 1))
-                for start in firsts
+                for start in block_starts
             ]
     raise NodeDidNotStart(f"no {size} free ports in a row between {_LOWEST} and {_HIGHEST}")
 
@@ -148,14 +150,14 @@ def children(pid: int, program: str) -> list[psutil.Process]:
     A child that exits while it is inspected is skipped: callers poll at exactly that moment.
     Raises ``psutil.NoSuchProcess`` if ``pid`` itself has exited.
     """
-    found: list[psutil.Process] = []
+    matching: list[psutil.Process] = []
     for child in psutil.Process(pid).children():
         try:
             if program in child.name() or program in " ".join(child.cmdline()):
-                found.append(child)
+                matching.append(child)
         except psutil.NoSuchProcess:
             continue
-    return found
+    return matching
 
 
 @define(eq=False)
@@ -175,7 +177,8 @@ class SpawnedNode:
         return children(self.pid, "-raft-addr=")
 
     def status(self) -> dict[str, Any]:
-        """The contents of the node's status file, or nothing if it has stopped."""
+        """Return the contents of the node's status file, or an empty dict if the node has
+        stopped."""
         try:
             return json.loads((self.data / STATUS).read_bytes())
         except FileNotFoundError:
@@ -190,7 +193,8 @@ class SpawnedNode:
         return await self.process.wait()
 
     async def close(self) -> None:
-        """Stop the node if it runs, and close its pipe, even if the caller has been cancelled."""
+        """Stop the node if it is running, and close the pipe of its standard output. This completes
+        even if the caller has been cancelled."""
         with trio.CancelScope(shield=True):
             if self.process.returncode is None:
                 await self.stop()
@@ -214,8 +218,9 @@ async def first_ended(nodes: Sequence[SpawnedNode]) -> int:
 
 
 async def until_interrupted(work: Callable[[], Awaitable[None]]) -> None:
-    """Run ``work`` until it returns, or until SIGINT, SIGTERM or SIGHUP (except under nohup). Nodes
-    have sessions of their own, and would outlive a closed terminal."""
+    """Run ``work`` until it returns, or cancel it on SIGINT, SIGTERM or SIGHUP (except under
+    nohup). SIGHUP is handled because nodes run in sessions of their own, and would otherwise
+    outlive a closed terminal."""
     hangup = [] if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else [signal.SIGHUP]
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, *hangup) as signals:
         async with trio.open_nursery() as nursery:
@@ -237,8 +242,9 @@ async def command(
     inside: Sequence[str] = (),
     python: str | Path = sys.executable,
 ) -> trio.Process:
-    """Start ``python -m runtime.node``. ``inside`` is a prefix that execs it, such as nsenter.
-    ``python`` may be the interpreter of an environment in which another release is installed."""
+    """Start ``python -m runtime.node``, and return its process. ``inside`` is a command that is put
+    in front and executes it, such as nsenter. ``python`` may be the interpreter of an environment
+    in which another release is installed."""
     return await trio.lowlevel.open_process(
         [*inside, python, "-P", "-m", "runtime.node", *arguments],
         stdin=subprocess.DEVNULL,
@@ -268,7 +274,7 @@ async def spawn(
     process = await start(["--config", str(config), *arguments], same_release(), stderr)
     node = SpawnedNode(process, "", data)
     try:
-        node.gateway = await _serving(process)
+        node.gateway = await _wait_until_serving(process)
     except BaseException:
         await node.close()
         raise
@@ -283,7 +289,7 @@ async def spawned(
     stderr: int | None = subprocess.DEVNULL,
     start: Start = command,
 ) -> AsyncGenerator[SpawnedNode]:
-    """:func:`spawn` a node, and stop it when the block ends."""
+    """Start a node with :func:`spawn`, yield it, and stop it when the block ends."""
     node = await spawn(config, *arguments, data=data, stderr=stderr, start=start)
     try:
         yield node
@@ -291,7 +297,7 @@ async def spawned(
         await node.close()
 
 
-async def _serving(process: trio.Process) -> str:
+async def _wait_until_serving(process: trio.Process) -> str:
     """Wait for the line that a node prints once it serves, and return the gateway's URL from it.
     Raises :class:`NodeDidNotStart`."""
     assert process.stdout is not None

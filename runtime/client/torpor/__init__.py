@@ -124,7 +124,8 @@ _MODULES = (
     "blocking_admin",
     "awaiting_admin",
 )
-"""The modules that define the names above. None imports one that follows it."""
+"""The modules that define the public names, in the order in which they are searched. No module
+imports a later one, so finding a name loads none of the modules after its own."""
 
 if not TYPE_CHECKING:
 

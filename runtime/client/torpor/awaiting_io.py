@@ -19,7 +19,8 @@ ROLLBACK_TIMEOUT_S: Final = 1.0
 """Seconds to wait for the rollback when an exception leaves a transaction."""
 
 AsyncTransactionLock = anyio.Lock
-"""Lets one step of a transaction run at a time. A second task waits until the first has ended."""
+"""Lets only one request of a transaction run at a time. A second task waits until the first task's
+request has ended."""
 
 
 async def sleep(seconds: float) -> None:
@@ -35,14 +36,14 @@ def can_clean_up(kind: type[BaseException] | None) -> bool:
 
 
 def rollback_scope() -> anyio.CancelScope:
-    """Let a rollback run for a short time, even if its task has been cancelled. Otherwise the
-    server would hold the transaction for 30 s."""
+    """Return a scope in which a rollback can run for a short time, even if its task has been
+    cancelled. Without the rollback, the server would hold the transaction for 30 s."""
     return anyio.move_on_after(ROLLBACK_TIMEOUT_S, shield=True)
 
 
 def close_scope() -> anyio.CancelScope:
-    """Let the request that frees a cursor finish, even if its task has been cancelled. That request
-    has a timeout of its own."""
+    """Return a scope in which the request that frees a cursor can finish, even if its task has been
+    cancelled. The scope needs no timeout, because that request has its own."""
     return anyio.CancelScope(shield=True)
 
 
@@ -54,7 +55,7 @@ class AsyncPermits:
 
     async def acquire(self, timeout: float) -> bool:  # noqa: ASYNC109 (as in threading)
         """Take a permit. Returns False if none becomes free within ``timeout`` seconds."""
-        if self._semaphore.value:  # Nothing has to wait, so the cost of a timer is saved.
+        if self._semaphore.value:  # A permit is free, so save the cost of starting a timer.
             await self._semaphore.acquire()
             return True
         with anyio.move_on_after(timeout):
@@ -68,13 +69,13 @@ class AsyncPermits:
 
 async def resolve(host: str, port: int, seconds: float) -> Sequence[tuple[Any, ...]]:
     """Return the TCP addresses of a host, as ``socket.getaddrinfo`` does. Raises OSError."""
-    # A name is resolved in a thread, and the program may keep all threads of its event loop busy.
-    # An IP address must not wait for one.
+    # A host name is resolved in a worker thread, and the program may keep all worker threads busy.
+    # So parse an IP address directly, without waiting for a thread.
     with contextlib.suppress(socket.gaierror):
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     with anyio.move_on_after(seconds):
         return await anyio.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    raise TimeoutError("the name was not resolved in time")
+    raise TimeoutError("the host name was not resolved in time")
 
 
 async def wait_for(sock: socket.socket, seconds: float, *, writing: bool) -> bool:

@@ -24,17 +24,20 @@ from torpor.wire import Address, ClientHeaders, NetworkError, Response, address_
 
 _RECEIVE_BYTES: Final = 1 << 16
 _LONGEST_WAIT_S: Final = 3600.0
-"""A longer wait is made in parts, because the system's timeouts have a limited range."""
+"""The longest single wait, in seconds. A longer wait is split into parts, because the operating
+system's timeouts have a limited range."""
 _PROBE_AFTER_S: Final = 1.0
+"""Seconds without a response after which a health check is sent, to see whether the gateway is
+frozen. This is done only for a gateway that was chosen as the database's likely leader."""
 _PROBE: Final = Call("GET", "/healthz", bytes)
 _SHORT_CONNECT_S: Final = 0.25
-"""The timeout for connecting while there is an alternative: another IP address (RFC 8305, section
-5), or the usual gateway instead of a shortcut."""
+"""The connection timeout while there is something else to try: another IP address of the host (RFC
+8305, section 5), or the usual gateway if this one was tried only as the likely leader."""
 
 
 class _TimedOut(NetworkError):
-    """A deadline of ours has passed. Python's ``TimeoutError`` is no use for this, because it also
-    stands for a connection that the kernel has ended."""
+    """One of the client's own deadlines has passed. Python's ``TimeoutError`` cannot be used for
+    this, because it is also raised for a connection that the kernel has ended."""
 
 
 class AsyncTransport:
@@ -60,7 +63,8 @@ class AsyncTransport:
         sent. An error of the call's ``upload`` or ``sink`` is raised."""
         deadline = time.monotonic() + send.timeout
         if self._pid != os.getpid():
-            # On its parent's sockets, a child would read the parent's responses.
+            # This process is a forked child. If it used the sockets that it has inherited, it could
+            # read its parent's responses.
             self.close()
             self._permits = AsyncPermits(self._connections)
             self._pid = os.getpid()
@@ -74,7 +78,8 @@ class AsyncTransport:
             permits.release()
 
     def close(self) -> None:
-        """Close all connections, and those in use afterwards. A later request opens new ones."""
+        """Close the idle connections now, and each busy connection when its request ends. A later
+        request opens new connections."""
         idle = self._idle
         self._idle = IdleSockets()
         idle.close()
@@ -94,19 +99,21 @@ class AsyncTransport:
                 return Failed(time.monotonic(), sent=False, why=str(error))
         reusable = False
         try:
-            whole = await _send_request(sock, request_head(call, address, headers), call, deadline)
+            was_fully_sent = await _send_request(
+                sock, request_head(call, address, headers), call, deadline
+            )
             if send.is_shortcut:
                 await self._wait_unless_frozen(sock, send.peer, deadline)
             else:
                 await _wait(sock, deadline, writing=False)
             response = await _receive_response(sock, call, deadline)
-            reusable = whole and response.keep_alive and not large
+            reusable = was_fully_sent and response.keep_alive and not large
         except NetworkError as error:
             late = isinstance(error, _TimedOut)
             return Failed(time.monotonic(), sent=True, why=str(error), late=late)
         finally:
-            # After any exception, also a cancellation, the response may still arrive. The next
-            # request on this connection would take it for its own.
+            # After any exception, including a cancellation, the response may still arrive. Close
+            # the connection then, or its next request would receive that response.
             if reusable:
                 idle.put(send.peer, sock)
             else:
@@ -125,11 +132,11 @@ class AsyncTransport:
                 return
             silent_at = time.monotonic() + SILENT_S
             probe = await self._exchange(_PROBE, Send(peer, SILENT_S), ClientHeaders(""), silent_at)
-            # A probe that fails early proves nothing. A node that stops accepts no connection, but
-            # still completes its requests.
+            # A probe that fails before its timeout proves nothing, because a node that is shutting
+            # down refuses new connections, but still completes its running requests.
             is_silent = isinstance(probe, Failed) and probe.now >= silent_at
             if is_silent and not poll(sock, 0, writing=False):
-                raise NetworkError(f"the gateway has responded to nothing for {SILENT_S} s")
+                raise NetworkError(f"the gateway did not respond to a health check in {SILENT_S} s")
         await _wait(sock, deadline, writing=False)
 
 
@@ -138,12 +145,13 @@ async def _connect(
 ) -> socket.socket:
     """Connect to the first IP address of a gateway that accepts within ``seconds``. Raises OSError
     and :class:`NetworkError`."""
-    failure: Exception = NetworkError("the name has no address")
-    found = await resolve(address.host, address.port, deadline - time.monotonic())
-    attempts = [(entry, seconds) for entry in found]
-    if len(found) > 1 and seconds > _SHORT_CONNECT_S:
-        # Otherwise a network that drops IPv6 would delay each new connection by the whole time.
-        attempts = [(entry, _SHORT_CONNECT_S) for entry in found] + attempts
+    failure: Exception = NetworkError("the host name has no IP address")
+    addresses = await resolve(address.host, address.port, deadline - time.monotonic())
+    attempts = [(entry, seconds) for entry in addresses]
+    if len(addresses) > 1 and seconds > _SHORT_CONNECT_S:
+        # Try each address briefly first. Otherwise a network that drops IPv6 packets would delay
+        # each new connection by the full timeout.
+        attempts = [(entry, _SHORT_CONNECT_S) for entry in addresses] + attempts
     for (family, kind, protocol, _, ip_address), timeout in attempts:
         with contextlib.ExitStack() as unless_connected:
             try:
@@ -178,14 +186,14 @@ async def _handshake(sock: ssl.SSLSocket, deadline: float) -> None:
 
 
 async def _send_request(sock: socket.socket, head: bytes, call: Call[Any], deadline: float) -> bool:
-    """Send a request, and return whether all of it was taken. A gateway that rejects a request may
-    close the connection before the end of its body, and the response can still be read then."""
-    whole = await _send_all(sock, head + call.body, deadline)
+    """Send a request, and return whether all of it was sent. A gateway that rejects a request may
+    close the connection before the end of the body. Its response can still be read in that case."""
+    was_fully_sent = await _send_all(sock, head + call.body, deadline)
     if call.upload is not None:
         pieces = call.upload.pieces()
-        while whole and (piece := await next_piece(pieces)):
-            whole = await _send_all(sock, piece, deadline)
-    return whole
+        while was_fully_sent and (piece := await next_piece(pieces)):
+            was_fully_sent = await _send_all(sock, piece, deadline)
+    return was_fully_sent
 
 
 async def _send_all(sock: socket.socket, data: bytes, deadline: float) -> bool:

@@ -1,4 +1,5 @@
-"""Exponential backoff, for the client and the server. It does not sleep, so it suits any loop."""
+"""Exponential backoff, for the client and the server. It only computes the pauses and does not
+sleep, so it works with any event loop or none."""
 
 from attrs import define
 

@@ -55,7 +55,8 @@ T = TypeVar("T")
 
 
 def drive(client: Client, exchange: Exchange[T]) -> T:
-    """Send the calls of an exchange, and return its result."""
+    """Run ``exchange``, a generator of requests, and return its result. Each request that it yields
+    is sent through ``client``, and the response or the exception is passed back into it."""
     try:
         call = next(exchange)
         while True:
@@ -130,7 +131,8 @@ class Transaction:
         return self._drive(self._session.run(statements))
 
     def commit(self) -> None:
-        """Commit. If the response is lost, the client repeats the step to learn the outcome.
+        """Commit the transaction. If the response is lost, the client repeats the request to learn
+        the outcome.
 
         Raises:
             Conflict: The transaction was rolled back. Run it again from the start.
@@ -140,7 +142,7 @@ class Transaction:
         self._drive(self._session.commit())
 
     def rollback(self) -> None:
-        """Roll back. This does nothing if no statement has run.
+        """Roll back the transaction. This does nothing if no statement has run.
 
         Raises:
             MayHaveCommitted: The outcome of an earlier commit is unknown.
@@ -249,7 +251,8 @@ class Database:
         at: Point | None = None,
         timeout: float | None = None,
     ) -> Rows:
-        """Run one statement that reads. A hibernating database answers without starting first.
+        """Run one statement that reads. By default, a hibernating database is read without waiting
+        for it to wake.
 
         Args:
             sql: One SQLite statement, with ``?`` or ``:name`` for parameters.
@@ -257,8 +260,9 @@ class Database:
             consistency: ``"weak"`` (the default) reads from the leader. ``"strong"`` also sees
                 every acknowledged write across a change of leader. ``"none"`` reads from any
                 replica, which may lag.
-            wake: By default a hibernating database returns its newest rows, and wakes if it is
-                read often. ``False`` lets it sleep on. ``True`` waits until it is awake.
+            wake: By default a hibernating database returns its newest rows, and wakes if it is read
+                often. With ``False``, the read does not wake it. With ``True``, the read waits
+                until it is awake.
             at: Read an earlier state, as for :meth:`position`. This needs the scope ``admin``.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
@@ -441,7 +445,8 @@ class Database:
         return self._client.request(calls.info(self.name), timeout)
 
     def drop(self, *, id: str | None = None, timeout: float | None = None) -> None:
-        """Drop the database, which also revokes its tokens. Retries never drop a newer one.
+        """Drop the database, which also revokes its tokens. The client's retries never drop a newer
+        database of the same name.
 
         Args:
             id: Drop only the database with this id, from :meth:`info`, and do nothing if it is
@@ -452,11 +457,11 @@ class Database:
 
         Raises:
             NoSuchDatabase: The database has not been created.
-            Conflict: ``id`` was never that of this database.
+            Conflict: This database never had the given ``id``.
             Forbidden: The API key does not have the scope ``admin``.
         """
-        chosen = (self.info(timeout=timeout)).id if id is None else id
-        self._client.request(calls.drop(self.name, chosen), timeout)
+        database_id = (self.info(timeout=timeout)).id if id is None else id
+        self._client.request(calls.drop(self.name, database_id), timeout)
 
     def import_file(
         self,
@@ -471,18 +476,19 @@ class Database:
         All of the file is imported, or nothing. The key needs the scope ``admin``.
 
         Args:
-            path: The file. Nothing may write to it meanwhile.
-            replace: Also if the database is not empty. What it had stays in its history.
-            progress: Is called with the number of bytes that have been read.
+            path: The path of the file. Nothing may write to the file during the import.
+            replace: Import even if the database is not empty. Its old contents stay in its history.
+            progress: A function that is called repeatedly with the number of bytes read so far.
             timeout: Seconds for the whole call.
 
         Returns:
-            What was checked, and how to undo the import. Read its ``warnings``: a database is also
-            imported if some of its writes fail, or if a full-text index is wrong.
+            What was checked, and how to undo the import. Read its ``warnings``, because the import
+            succeeds even if some writes to the database will fail, or a full-text index is wrong.
 
         Raises:
             OSError: The file cannot be read.
-            ValueError: It has a write-ahead log or a journal, or was changed meanwhile.
+            ValueError: The file has a non-empty write-ahead log or journal, or was changed during
+                the import.
         """
         call = calls.import_file(self.name, path, replace, progress)
         return self._client.request(call, timeout)
@@ -495,13 +501,14 @@ class Database:
         row_limit: int | None = None,
         timeout: float | None = None,
     ) -> Token:
-        """Issue a token that opens only this database. This does not wake it.
+        """Issue a token that gives access to this database only. This does not wake the database.
 
         Args:
             scope: ``"read"`` or ``"write"``.
             expires_in: Seconds, or a duration such as ``"30d"``. By default it does not expire.
-            row_limit: The most rows that one transaction may change, with those of triggers and
-                cascades. A token with a limit may not change the schema either.
+            row_limit: The maximum number of rows that one transaction may change, including the
+                changes of triggers and cascades. A token with a limit may not change the schema
+                either.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
         Returns:
@@ -541,9 +548,10 @@ class Database:
         """List the database's writes, newest first. This needs the scope ``admin``.
 
         Args:
-            grep: Only writes whose SQL contains this text, in any case.
+            grep: Only writes whose SQL contains this text, ignoring case.
             table: Only writes that have changed rows of this table.
-            min_rows: Only writes that have changed at least so many rows, of ``table`` if given.
+            min_rows: Only writes that have changed at least this many rows. If ``table`` is given,
+                only its rows count.
             cursor: Only writes before this position: the ``next_cursor`` of the previous page.
             limit: The maximum number of entries. A page never has more than 250.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
@@ -557,8 +565,9 @@ class Database:
         """Return the rows that one write has changed. This needs the scope ``admin``.
 
         Args:
-            position: That of an entry of :meth:`history`.
-            request: The id of one of its requests, if several of them have changed rows.
+            position: The write's position, from an entry of :meth:`history`.
+            request: The id of one request of that entry. It is needed only if several of the
+                entry's requests have changed rows.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
         Raises:
@@ -579,16 +588,18 @@ class Database:
         """Undo one write, and keep all later ones. This needs the scope ``admin``.
 
         Args:
-            position: That of an entry of :meth:`history`.
-            request: The id of one of its requests, if several of them have changed rows.
-            skip_conflicts: Leave out the rows that later writes are in the way of, and list them
-                in the result.
+            position: The write's position, from an entry of :meth:`history`.
+            request: The id of one request of that entry. It is needed only if several of the
+                entry's requests have changed rows.
+            skip_conflicts: Skip the rows that conflict with later writes, and list them in the
+                result.
             dry_run: Give the same result or error, but change nothing.
             idempotency_key: As for :meth:`execute`, but one is generated by default.
             timeout: Seconds for the whole call, retries included. Defaults to ten minutes.
 
         Raises:
-            Conflict: Later writes are in the way. The error says how, and nothing has changed.
+            Conflict: The revert conflicts with later writes. The error says how, and nothing has
+                changed.
             Refused: The write has changed the schema, or the database was restored since.
         """
         call = changes.revert(
@@ -602,8 +613,8 @@ class Database:
         return self._client.request(call, timeout or calls.TRANSFER_S)
 
     def revert_progress(self, *, timeout: float | None = None) -> str:
-        """Return what a revert of this database is doing, for people, or an empty string if none
-        is running. This needs the scope ``admin``.
+        """Return a human-readable description of what a running revert of this database is doing,
+        or an empty string if none is running. This needs the scope ``admin``.
 
         Args:
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
@@ -614,12 +625,13 @@ class Database:
         """Return the changes since a cursor. This neither wakes the database nor keeps it awake.
 
         Args:
-            after: The cursor of the last call. Without it, the result has only the cursor of the
-                present. Get that first, and then read the tables.
+            after: The cursor from the previous call. Without it, the result has no changes, only a
+                cursor for the present state. Get that cursor first, and then read the tables.
             wait: Seconds to wait if there is no change yet. At most 300.
 
         Raises:
-            CursorReset: The changes since this cursor cannot be told.
+            CursorReset: The changes since this cursor are not available. Get a new cursor, and then
+                read the tables again.
             NoSuchDatabase: The database has not been created, or was dropped.
         """
         timeout = wait + self._client.timeout
@@ -633,27 +645,30 @@ class Database:
             args: Its arguments, as a sequence or a mapping.
 
         Raises:
-            TorporError: As for :meth:`query`. A change of leader or a restore ends nothing.
+            TorporError: As for :meth:`query`. A change of leader or a restore does not end the
+                iteration.
         """
         cursor = None
-        last = None
+        last_result = None
         while True:
             try:
-                found = self.changes(cursor, wait=changes.WAIT_S)
-                if cursor is None or found.batches:
-                    # The feed may be ahead of a default read, which can be a moment old.
+                new_changes = self.changes(cursor, wait=changes.WAIT_S)
+                if cursor is None or new_changes.batches:
+                    # Read with strong consistency, because a default read can be slightly stale,
+                    # and could miss the write that the change feed has just reported.
                     rows = self.query(sql, args, consistency="strong", wake=False)
-                    if (rows.columns, rows.rows) != last:
-                        last = rows.columns, rows.rows
+                    if (rows.columns, rows.rows) != last_result:
+                        last_result = rows.columns, rows.rows
                         yield rows
-                cursor = found.cursor
+                cursor = new_changes.cursor
             except CursorReset:
                 cursor = None
             except Unavailable:
                 sleep(changes.RETRY_S)
 
     def position(self, at: Point = "now", *, timeout: float | None = None) -> str:
-        """Return the position of a point in the database's history. This needs the scope ``admin``.
+        """Convert a point in the database's history, such as a time or a bookmark, to its position
+        in the log. This needs the scope ``admin``.
 
         Args:
             at: A position such as ``"3.1042"``, a bookmark, a ``datetime``, how long ago (``"10m"``
@@ -661,15 +676,18 @@ class Database:
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
         Raises:
-            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+            NotInHistory: The point is older than the history that is kept, is in the future, or is
+                an unknown bookmark.
         """
         return self._client.request(calls.position(self.name, at), timeout)
 
     def bookmark(self, name: str, *, at: Point = "now", timeout: float | None = None) -> str:
-        """Name a state, which keeps it beyond the retention. This needs the scope ``admin``.
+        """Give a name to a state in the database's history. That state is then kept even after the
+        history's retention period. This needs the scope ``admin``.
 
         Args:
-            name: It begins with a letter. An existing bookmark of this name is moved.
+            name: The bookmark's name, which must begin with a letter. An existing bookmark of this
+                name is moved.
             at: As for :meth:`position`.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 
@@ -713,11 +731,12 @@ class Database:
             at: As for :meth:`position`. A point in the past needs the scope ``admin``.
             ttl: Seconds, or a duration such as ``"1h"``, after which the fork is dropped.
             timeout: Seconds for the whole call, retries included. Defaults to ten minutes, because
-                it returns only when the fork serves.
+                the call returns only when the fork can serve queries.
 
         Raises:
             Conflict: A database of that name exists.
-            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+            NotInHistory: The point is older than the history that is kept, is in the future, or is
+                an unknown bookmark.
         """
         call = calls.fork(self.name, name, at, ttl)
         return self._client.request(call, timeout or calls.TRANSFER_S)
@@ -736,16 +755,18 @@ class Database:
 
         Args:
             at: The state to go back to, as for :meth:`position`.
-            before: Instead, the position of a write. It is undone, with all later ones.
+            before: An alternative to ``at``: the position of a write, which is undone together with
+                all later writes.
             idempotency_key: As for :meth:`execute`, but one is generated by default.
             timeout: Seconds for the whole call, retries included. Defaults to ten minutes, because
                 it returns only when the database serves again.
 
         Returns:
-            The position that was restored, and the one that undoes this.
+            The position that was restored, and the position to restore in order to undo this call.
 
         Raises:
-            NotInHistory: The point is before the retention, in the future, or an unknown bookmark.
+            NotInHistory: The point is older than the history that is kept, is in the future, or is
+                an unknown bookmark.
             MayHaveCommitted: The outcome is unknown. Repeat the call only with the same key.
         """
         call = calls.restore(self.name, at, before, idempotency_key)
@@ -834,7 +855,7 @@ class Client:
 
     Args:
         app: The application's name. A key of another application is rejected, so that a program
-            never works on the wrong databases. None accepts the key of any application.
+            never works on the wrong databases. With ``None``, a key of any application is accepted.
         peers: The addresses of one or more gateways, as ``http://host:port`` or
             ``https://host:port``. Any gateway can serve any database. A statement is faster if
             the node that leads its database is among them, because the client then goes there.
@@ -845,7 +866,8 @@ class Client:
         tls: The certificates to trust for https addresses. Defaults to the system's.
         connections: The maximum number of requests at a time. Each has a connection to itself.
         schema: The number of the migration that this program needs. A statement on a database that
-            lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
+            lacks it raises ``Unavailable`` (``schema-behind``). With ``"any"``, this client's
+            statements never cause a database to be migrated.
 
     Raises:
         ValueError: An address or the key is malformed.
@@ -874,7 +896,8 @@ class Client:
         return f"<Client of {self.app!r}>"
 
     def connect(self) -> Self:
-        """Check the addresses and the key now. Calls also work without this.
+        """Check now that a gateway is reachable and accepts the key. Calling this is optional,
+        because other methods connect when they need to.
 
         Returns:
             This client.
@@ -938,8 +961,10 @@ class Client:
     def query_all(
         self, sql: str, args: Arguments = None, *, match: str = "*", timeout: float = 5.0
     ) -> Iterator[DatabaseRows]:
-        """Run one SELECT on many databases, without waking any. Each is read as its pending
-        migrations would leave it. This needs an API key of scope ``admin`` for all databases.
+        """Run one SELECT on many databases, without waking any of them.
+
+        Each database is read as if its pending migrations had been applied. This needs an API key
+        of scope ``admin`` for all databases.
 
         Args:
             sql: One SELECT, with ``?`` or ``:name`` for parameters.
@@ -964,54 +989,62 @@ class Client:
     ) -> Iterator[Changes]:
         """Yield the changes of many databases. This neither wakes them nor keeps them awake.
 
-        A database that has no cursor, or whose cursor was reset, begins with a ``reload``. Read its
-        tables then. The changes that follow may include some that this read has seen already.
+        If a database has no cursor, or its cursor was reset, its first change is a ``reload``,
+        which asks you to read its tables. The changes that follow may include some that your read
+        has already seen.
 
         Args:
             match: The names of the databases, with ``*`` for any characters.
             cursors: The last cursor of each database, by its name. A consumer that stores each
                 cursor together with its output gets every change exactly once.
-            forever: Wait for further changes, also through outages. With False, end when each
-                database has been read once.
+            forever: Keep waiting for further changes, even through outages. With ``False``, the
+                iteration ends when each database has been read once.
         """
-        known = {name: at for name, at in (cursors or {}).items() if fnmatchcase(name, match)}
-        due = set[str]()
-        token = ""
-        # Only the node that has issued a token knows it, and any other lists all databases. So the
-        # failover of some other request must not move this one.
+        last_cursors = {
+            name: at for name, at in (cursors or {}).items() if fnmatchcase(name, match)
+        }
+        due = set[str]()  # These databases may have changes that were not read yet.
+        token = ""  # With this token, a node lists only the databases that have changed since.
+        # Only the node that has issued a token recognizes it, and any other node lists all
+        # databases. So this loop keeps its own order of gateways, which the failover of another
+        # request cannot change.
         gateways = self._gateways.copy()
         while forever or due or not token:
-            rests = False
+            should_pause = False
             try:
                 if forever or not token:
                     wait = 0.0 if due else changes.WAIT_S
                     call = changes.changed(self.app, match, token, wait)
                     changed = self._send(call, gateways, wait + self.timeout)
-                    due.update(changed.databases, known if changed.all else ())
-                    # Behind a load balancer, each request may reach a node that lists all.
-                    rests, token = changed.all and bool(token), changed.token
+                    due.update(changed.databases, last_cursors if changed.all else ())
+                    # Behind a load balancer, each request may reach a node that does not recognize
+                    # the token and responds at once. Without a pause, this loop would spin.
+                    should_pause = changed.all and bool(token)
+                    token = changed.token
             except Unavailable:
                 if not forever:
                     raise
-                rests = True
+                should_pause = True
             for name in sorted(due):
                 try:
-                    found = self.next_changes(name, known.get(name))
+                    next_changes = self.next_changes(name, last_cursors.get(name))
                 except Unavailable:
                     if not forever:
                         raise
-                    rests = True
+                    should_pause = True
                     continue
-                if not found.more:
+                if not next_changes.more:
                     due.remove(name)
-                if found.cursor != known.pop(name, None):
-                    yield found
-                known |= {name: found.cursor} if found.cursor else {}
-            if rests:
+                if next_changes.cursor != last_cursors.pop(name, None):
+                    yield next_changes
+                if next_changes.cursor:
+                    last_cursors[name] = next_changes.cursor
+            if should_pause:
                 sleep(changes.RETRY_S)
 
     def next_changes(self, name: str, cursor: str | None) -> Changes:
-        """Read one database as :meth:`follow` does, for a consumer that sets a pace for each.
+        """Return the changes that :meth:`follow` would yield next for one database. This is for a
+        consumer that decides for itself when to read each database.
 
         Args:
             name: The database's name.
@@ -1058,12 +1091,12 @@ class Client:
                 step = exchange.send(
                     self._transport.send(call, step, self._headers)
                     if isinstance(step, Send)
-                    else _rest(step)
+                    else _sleep_for(step)
                 )
         except StopIteration as end:
             return end.value
 
 
-def _rest(pause: Pause) -> Rested:
+def _sleep_for(pause: Pause) -> Rested:
     sleep(pause.seconds)
     return Rested(time.monotonic())

@@ -42,12 +42,13 @@ COPY_S: Final = 3605.0
 """The timeout in seconds for calls that may work through whole databases, which can take up to an
 hour. For example, an undrop copies a database to its members."""
 SET_S: Final = 125.0
-"""The timeout in seconds for calls about a migration set. A change waits for all nodes, and a
-status reads all databases of the set."""
+"""The timeout in seconds for calls about a migration set. It is long because a change waits for all
+nodes, and a status request reads all databases of the set."""
 CHECK_S: Final = 65.0
+"""The timeout in seconds for checking whether a node can be stopped."""
 RETIRE_S: Final = 605.0
-"""The timeout in seconds for a retirement. A forced one compares the logs of all of the node's
-replicas, which may take up to ten minutes."""
+"""The timeout in seconds for retiring a node. A forced retirement compares the logs of all of the
+node's replicas, which may take up to ten minutes."""
 
 
 class Admin:
@@ -126,7 +127,7 @@ class Admin:
         Args:
             name: Only the database of this name.
             app: Only this application's. An application's key sees only its own.
-            sort: The figure whose highest values come first.
+            sort: The statistic by which the lists are sorted, highest first.
             limit: The maximum number of databases, and of statements. At most 100.
         """
         return self._client.request(
@@ -141,7 +142,7 @@ class Admin:
             app: Its application.
 
         Returns:
-            One item, or several if a network split has left several databases of this name.
+            One item, or several if a network partition has left several databases of this name.
         """
         return (
             self._client.request(managed.page("database/inspect", Inspected, app=app, name=name))
@@ -156,14 +157,16 @@ class Admin:
         replicas: int | None = None,
         max_size: int | None = None,
     ) -> str:
-        """Change the settings of a database. None changes nothing.
+        """Change the settings of a database. A setting whose argument is None stays unchanged.
 
         Args:
             name: The database's name.
             app: The application. Defaults to the key's; an operator has to name one.
-            sleep_after: Seconds without a query, ``"never"``, or ``"default"`` for the setting.
-            replicas: 1, 3 or 5.
-            max_size: Its limit in bytes, at most ``database.max_size``, or 0 for that setting.
+            sleep_after: Seconds without a query after which the database hibernates, or
+                ``"never"``, or ``"default"`` for the nodes' setting.
+            replicas: The number of replicas: 1, 3 or 5.
+            max_size: The database's size limit in bytes, which may not exceed the setting
+                ``database.max_size``. With 0, only that setting applies.
 
         Returns:
             A sentence that says what has happened or begun.
@@ -212,7 +215,7 @@ class Admin:
         return self._client.request(managed.change("database/wake", app=app, name=name))
 
     def list_dropped(self, *, app: str | None = None) -> tuple[DroppedInfo, ...]:
-        """List the dropped databases that can be brought back, the last one first.
+        """List the dropped databases that can be brought back, the most recently dropped first.
 
         Args:
             app: Only this application's. An application's key sees only its own.
@@ -235,10 +238,12 @@ class Admin:
         Args:
             name: The name that it had.
             app: The application. Defaults to the key's; an operator has to name one.
-            incarnation: Which one, if several of this name were dropped.
-            into: Another name for it.
-            replace: Also if the name is taken. What that database had stays in its history.
-            force: Also if most of its members are missing. It may then lack writes.
+            incarnation: The id of the database to bring back, if several of this name were dropped.
+            into: Bring the database back under this name instead.
+            replace: Proceed even if a database has the name now. That database's contents stay in
+                its history.
+            force: Proceed even if most of the dropped database's members are missing. It may then
+                lack writes.
 
         Returns:
             A sentence that says what has happened.
@@ -248,11 +253,11 @@ class Admin:
         return self._client.request(call, COPY_S)
 
     def progress(self, name: str, *, app: str | None = None) -> str:
-        """Return what a running import, fork, restore or undrop is doing, for people. The result is
-        empty if none runs, and while an import's file is uploaded and checked.
+        """Return a human-readable description of what a running import, fork, restore or undrop is
+        doing. It is empty if none is running, and while an import's file is uploaded and checked.
 
         Args:
-            name: The name of the database that it creates or restores.
+            name: The name of the database that is being created or restored.
             app: The application. Defaults to the key's; an operator has to name one.
         """
         return self._client.request(managed.progress(app=app, name=name))
@@ -265,14 +270,16 @@ class Admin:
         incarnation: str | None = None,
         drop: bool = False,
     ) -> Erased:
-        """Erase the dropped databases of a name with their history, on all nodes and in the bucket.
+        """Permanently delete the dropped databases of this name and their history, from all nodes
+        and from the backup bucket.
 
-        If it is not ``done``, it goes on by itself. Call this without ``drop`` to check again.
+        If the result is not ``done``, the erasure continues in the background. To check it again,
+        repeat the call without ``drop``.
 
         Args:
             name: The name that they had.
             app: The application. Defaults to the key's; an operator has to name one.
-            incarnation: Erase only this one.
+            incarnation: Erase only the dropped database with this id.
             drop: First drop the database that has the name now.
         """
         call = managed.erase(app=app, name=name, incarnation=incarnation, drop=drop)
@@ -287,17 +294,18 @@ class Admin:
         dry_run: bool = False,
         without_bucket: bool = False,
     ) -> tuple[Recovered, ...]:
-        """Continue databases that have lost half of their replicas or more, from the newest copy.
+        """Bring databases back into service that have lost half of their replicas or more. Each
+        continues from its newest remaining copy.
 
         Writes that only the lost machines had are lost. Retire those machines first. This needs an
         operator key.
 
         Args:
-            name: One database. If it cannot be recovered, that is raised.
+            name: The one database to recover. If it cannot be recovered, an error is raised.
             app: Its application; with ``all``, only this application's databases.
-            all: Every database that needs it. Check ``recovered`` of each.
-            dry_run: Only list them.
-            without_bucket: Ignore the bucket, although it may have newer writes.
+            all: Recover every database that needs it. Check the field ``recovered`` of each result.
+            dry_run: Only list the databases, and recover none.
+            without_bucket: Ignore the backup bucket, although it may have newer writes.
         """
         how = {"all": all, "dry_run": dry_run, "without_bucket": without_bucket}
         return self._client.request(managed.recover(app=app, name=name, **how), COPY_S)
@@ -305,15 +313,17 @@ class Admin:
     def check_migrations(
         self, folder: Folder, match: str, *, app: str | None = None, baseline: str | None = None
     ) -> Rehearsal:
-        """Rehearse migrations on the data of every database. This changes nothing, and wakes none.
+        """Try out migrations on the data of every database that matches a pattern. This changes
+        nothing, and wakes no database.
 
         Args:
             folder: The folder of a migration tool, or one of numbered ``.sql`` files, or the
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any, or
-                the one that is a squash of those that were pushed.
+            baseline: The last migration that is assumed to be applied in databases which have
+                tables but no record of any migration. After a squash, it is instead the migration
+                that replaces those which were pushed before.
 
         Raises:
             Conflict: A migration that was pushed before has changed or is missing.
@@ -342,10 +352,9 @@ class Admin:
                 file from ``alembic upgrade head --sql``.
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            baseline: The last migration of the databases that have tables and no record of any, or
-                the one that is a squash of those that were pushed.
+            baseline: As for :meth:`check_migrations`.
             eager: Also wake the hibernating databases and migrate them.
-            force: Go on without the databases on which it fails.
+            force: Continue the rollout without the databases on which a migration fails.
 
         Raises:
             Refused: The rehearsal has failed (``migration-failed``), and nothing has changed.
@@ -359,7 +368,8 @@ class Admin:
     def list_migrations(
         self, match: str | None = None, *, app: str | None = None
     ) -> tuple[MigrationStatus, ...]:
-        """List migration sets, with how many databases have each schema. This wakes none.
+        """List the migration sets, and how many databases are at each migration. This wakes no
+        database.
 
         Args:
             match: Only the set with this pattern.
@@ -369,7 +379,8 @@ class Admin:
         return (self._client.request(call, SET_S)).items
 
     def pause_migrations(self, match: str, *, app: str | None = None) -> str:
-        """Stop applying the last push. All databases serve with the schema that they have.
+        """Pause the rollout of the migrations that were pushed last. Each database keeps serving
+        with the schema that it has.
 
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
@@ -388,7 +399,7 @@ class Admin:
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            force: Go on without the databases on which it fails.
+            force: Continue the rollout without the databases on which a migration fails.
 
         Returns:
             A sentence that says what has happened or begun.
@@ -397,12 +408,14 @@ class Admin:
         return self._client.request(call, SET_S)
 
     def undo_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
-        """Withdraw the last push, and begin to restore its databases to the moment before it.
+        """Withdraw the migrations that were pushed last, and begin to restore each migrated
+        database to its state before them.
 
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
-            force: Also restore those with later writes, which then stay only in their history.
+            force: Also restore databases that were written to after the migration. Those writes
+                then remain only in their history.
 
         Returns:
             A sentence that says what has happened or begun.
@@ -411,11 +424,12 @@ class Admin:
         return self._client.request(call, SET_S)
 
     def set_baseline(self, name: str, migration: str, *, app: str | None = None) -> str:
-        """Say which migrations of its set a database with tables and no record has.
+        """Declare which migrations are already applied in a database that has tables but no record
+        of any migration.
 
         Args:
             name: The database. For an import it need not exist yet.
-            migration: The last migration that it has, or ``"none"`` if all are to run.
+            migration: The last migration that is already applied, or ``"none"`` if all must run.
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
@@ -446,13 +460,14 @@ class Admin:
         expires: int = 0,
         name: str = "",
     ) -> NewKey:
-        """Create an API key. An application's key cannot create one that outlives it.
+        """Create an API key. If the caller uses an application's key, the new key cannot expire
+        later than that key.
 
         Args:
             app: The application. Defaults to the key's. An operator key has none.
             scope: Only an operator may choose ``"operator"``.
-            databases: The one database that it opens, or a pattern such as ``"t-*"``.
-            expires: Unix seconds, or 0 for never.
+            databases: The database to which the key gives access, or a pattern such as ``"t-*"``.
+            expires: When the key expires, in Unix seconds, or 0 for never.
             name: A label for listings.
 
         Returns:
@@ -481,13 +496,13 @@ class Admin:
                 return tuple(keys)
 
     def revoke_key(self, key_id: str) -> str:
-        """Revoke an API key, on all nodes and for good.
+        """Revoke an API key permanently, on all nodes.
 
         Args:
             key_id: The eight hex digits in the middle of the key.
 
         Returns:
-            A sentence that names any nodes that are down, and have yet to learn of it.
+            A sentence that names any nodes that are down and do not know of the revocation yet.
         """
         return self._client.request(managed.change("key/revoke", id=key_id))
 
@@ -505,7 +520,8 @@ class Admin:
     ) -> str:
         """Change the limits of an application. For operators.
 
-        Each is a number, ``"none"``, or ``"default"`` for the nodes' settings. None leaves it.
+        Each limit is a number, ``"none"`` for no limit, or ``"default"`` for the limit in the
+        nodes' settings. A limit that is None stays unchanged.
 
         Args:
             app: The application.
@@ -521,8 +537,8 @@ class Admin:
         )
 
     def status(self) -> Status:
-        """Return what is wrong in the cluster, which nodes are up, the state of the backup, and how
-        far the last rotation of the secret is. For operators."""
+        """Return the cluster's problems, which nodes are up, the state of the backup, and the
+        progress of the last rotation of the cluster secret. For operators."""
         return self._client.request(managed.get("status", Status))
 
     def replicas(self, name: str, *, app: str | None = None) -> managed.Replicas:
@@ -537,12 +553,13 @@ class Admin:
         )
 
     def node_usage(self) -> managed.NodeUsage:
-        """Return the resources of each node, and the load of the last minutes. For operators."""
+        """Return each node's use of disk and memory, and the cluster's load in the last minutes.
+        For operators."""
         return self._client.request(managed.get("node/usage", managed.NodeUsage))
 
     def check_nodes(self) -> managed.NodeCheck:
-        """Check once whether any one node can be stopped, as ``torpor node wait`` does. For
-        operators."""
+        """Check whether it is safe to stop any one node now. ``torpor node wait`` repeats this
+        check until it passes. For operators."""
         return self._client.request(managed.get("node/check", managed.NodeCheck), CHECK_S)
 
     def list_nodes(self) -> tuple[NodeInfo, ...]:
@@ -554,7 +571,7 @@ class Admin:
 
         Args:
             peer: The node's name or peer id.
-            undo: Cancel this instead.
+            undo: Cancel the node's decommissioning instead.
 
         Returns:
             A sentence that says what has happened or begun.
@@ -562,12 +579,12 @@ class Admin:
         return self._client.request(managed.change("node/decommission", peer=peer, undo=undo))
 
     def retire(self, peer: str, *, force: Force | None = None) -> str:
-        """Remove a node from the cluster for good. For operators.
+        """Remove a node from the cluster permanently. For operators.
 
         Args:
             peer: The node's name or peer id.
-            force: ``"running"``: even if it runs and has replicas. ``"lose-writes"``: even if no
-                other node has its last writes.
+            force: With ``"running"``, retire the node even if it is running and has replicas. With
+                ``"lose-writes"``, retire it even if no other node has its last writes.
 
         Returns:
             A sentence that says what has happened or begun.
@@ -575,8 +592,8 @@ class Admin:
         return self._client.request(managed.change("node/retire", peer=peer, force=force), RETIRE_S)
 
     def finalize_upgrade(self) -> str:
-        """Use the formats of the release that all nodes run. Afterwards no node can go back to the
-        previous release. For operators.
+        """Finish an upgrade: switch the cluster to the formats of the release that all nodes run.
+        Afterwards no node can go back to the previous release. For operators.
 
         Returns:
             A sentence that says what has happened.
@@ -584,7 +601,8 @@ class Admin:
         return self._client.request(managed.change("upgrade/finalize"))
 
     def waive_backup(self, *, undo: bool = False) -> str:
-        """Accept that the cluster has no backup, so that it stops reporting that. For operators.
+        """Accept that the cluster has no backup, so that the missing backup is no longer reported
+        as a problem. For operators.
 
         Args:
             undo: Report a missing backup again.
@@ -602,13 +620,15 @@ class Admin:
         Awake databases are restarted afterwards; :meth:`status` shows how many are left.
 
         Args:
-            end_tokens: Seconds after which all tokens that were issued so far end. None: never.
+            end_tokens: Seconds after which all tokens that were issued so far expire. With None,
+                they stay valid.
             trust: The nodes that have joined after a retirement, and shall get the new secret.
         """
         return self._client.request(managed.rotate(end_tokens=end_tokens, trust=list(trust)))
 
     def restart_gateway(self) -> int:
-        """Replace the workers of the responding gateway, and return their number. For operators."""
+        """Replace the worker processes of the gateway that receives this request, and return the
+        number of new workers. For operators."""
         return self._client.request(managed.restart_gateway())
 
     def audit(

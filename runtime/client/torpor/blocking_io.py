@@ -42,17 +42,20 @@ def sleep(seconds: float) -> None:
 
 
 def can_clean_up(_kind: type[BaseException] | None) -> bool:
-    """Blocking code may send a request after any exception, even ``GeneratorExit``."""
+    """Whether a ``with`` block that ends with this exception may still send a request. This is
+    always true for blocking code, even after ``GeneratorExit``."""
     return True
 
 
 def rollback_scope() -> contextlib.nullcontext[None]:
-    """A thread cannot be cancelled, so a rollback needs no protection."""
+    """Return a context that does nothing. The asynchronous client shields a rollback from
+    cancellation here, but a thread cannot be cancelled."""
     return contextlib.nullcontext()
 
 
 def close_scope() -> contextlib.nullcontext[None]:
-    """A thread cannot be cancelled, so the request that frees a cursor needs no protection."""
+    """Return a context that does nothing. The asynchronous client shields the request that frees a
+    cursor from cancellation here, but a thread cannot be cancelled."""
     return contextlib.nullcontext()
 
 

@@ -66,14 +66,16 @@ Point: TypeAlias = "str | datetime | timedelta"
 PAGE: Final = 5_000
 """The number of a cursor's rows that one request fetches."""
 TRANSFER_S: Final = 600.0
-"""The default timeout in seconds of a fork, a restore and a revert, which is the gateway's."""
+"""The default timeout in seconds of a fork, a restore and a revert. It equals the gateway's own
+timeout for them."""
 QUERY_ALL_S: Final = 3605.0
-"""The timeout in seconds for one page of a query across databases. Each of them has its own."""
+"""The timeout in seconds for one page of results of a query across databases. The query on each
+single database has a separate, shorter timeout."""
 CLOSE_S: Final = 2.0
 """The timeout in seconds for closing a session. A session that is not closed expires on the
 server."""
 
-_KEY: Final = re.compile(r"[!-~]{1,128}")
+_IDEMPOTENCY_KEY: Final = re.compile(r"[!-~]{1,128}")
 _BASE: Final = "/v1/database/"
 _ADMIN: Final = "/v1/admin/"
 
@@ -93,19 +95,21 @@ class Call(Generic[T]):
     unless it has an idempotency key or ``once`` is set."""
     idempotency_key: str | None = None
     once: bool = False
-    """Whether the call takes effect only once, however often it is sent."""
+    """Whether the call takes effect only once however often it is sent, even without an idempotency
+    key."""
     upload: Upload | None = None
     """A file that is sent in place of ``body``."""
     sink: Callable[[bytes], object] | None = None
-    """Receives the body of a successful response piece by piece, in place of ``read``. Such a call
-    must not be repeated, so it is given to the transport directly."""
+    """A function that receives the body of a successful response piece by piece, in place of
+    ``read``. A call with a sink must not be retried, so it is given directly to the transport."""
     timeout: float | None = None
-    """The timeout in seconds that an exchange sets for this call. None means the client's
+    """The timeout in seconds for this call, if a session sends it. None means the client's
     timeout."""
     never_creates: bool = False
     """Whether the gateway is forbidden to create the database for the call's statements."""
     database: str | None = None
-    """The database whose leader serves the call, or None if any gateway is as good as another."""
+    """The name of the database, if the call is best sent to that database's leader. None means that
+    any gateway serves the call equally well."""
 
     @property
     def repeatable(self) -> bool:
@@ -133,8 +137,8 @@ def query(
         members["wake"] = wake
     if at is not None:
         members["at"] = _point(at)
-    led = None if consistency == "none" or at is not None else database
-    return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members), database=led)
+    routed_database = None if consistency == "none" or at is not None else database
+    return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members), database=routed_database)
 
 
 def execute(database: str, sql: str, args: Arguments, idempotency_key: Key) -> Call[Written]:
@@ -168,12 +172,13 @@ def transaction(
 
 @frozen
 class SessionStep:
-    """The answer to one step of a session."""
+    """The response to one request (a *step*) of a session, which is one SQLite connection on the
+    server."""
 
     results: tuple[Rows | Written, ...]
     """The result of each statement that succeeded."""
     error: Problem | None
-    """The failure that stopped the step."""
+    """The error of the statement that failed, or None. Statements after it have not run."""
     in_transaction: bool
     state: dict[str, Any]
     session: str | None
@@ -248,8 +253,9 @@ def info(database: str) -> Call[Info]:
 
 
 def drop(database: str, id: str | None) -> Call[bool]:
-    """Return the call that drops a database. Only an id makes the call safe to repeat, because it
-    then never drops a newer database of this name."""
+    """Return the call that drops a database. The call is retried after an unknown outcome only if
+    it has the database's ``id``, because a retry by name could drop a newer database of that
+    name."""
     body = orjson.dumps({"database": database} | ({} if id is None else {"id": id}))
     return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=id is not None)
 
@@ -287,8 +293,8 @@ def schema(database: str) -> Call[Schema]:
 def databases(
     prefix: str = "", cursor: str = "", limit: int | None = None
 ) -> Call[tuple[str, ...]]:
-    given = {"prefix": prefix, "cursor": cursor, "limit": "" if limit is None else str(limit)}
-    query = urlencode({name: value for name, value in given.items() if value})
+    parameters = {"prefix": prefix, "cursor": cursor, "limit": "" if limit is None else str(limit)}
+    query = urlencode({name: value for name, value in parameters.items() if value})
     return Call("GET", f"{_BASE}list{query and '?'}{query}", _names)
 
 
@@ -306,8 +312,8 @@ def import_file(
 def backup(database: str, at: Point | None = None) -> Call[bytes]:
     """Return the call that exports a whole database as a SQLite file. For a large database, give
     it a ``sink``."""
-    given = {"database": database} | ({} if at is None else {"at": _point(at)})
-    return Call("GET", f"{_BASE}export?{urlencode(given)}", bytes)
+    parameters = {"database": database} | ({} if at is None else {"at": _point(at)})
+    return Call("GET", f"{_BASE}export?{urlencode(parameters)}", bytes)
 
 
 def query_all(
@@ -325,22 +331,22 @@ def query_all(
         ]
         return RowsPage(tuple(items), members["total"], members["next_cursor"])
 
-    given = {"app": app or "", "match": match, "sql": sql, "args": json_of(args)}
-    body = orjson.dumps(given | {"timeout": seconds, "cursor": cursor})
+    parameters = {"app": app or "", "match": match, "sql": sql, "args": json_of(args)}
+    body = orjson.dumps(parameters | {"timeout": seconds, "cursor": cursor})
     return Call("POST", f"{_ADMIN}database/query-all", read, body)
 
 
 def history(
     database: str, grep: str, cursor: str | None, limit: int, table: str = "", min_rows: int = 0
 ) -> Call[History]:
-    given = {"database": database, "grep": grep, "cursor": cursor or "", "limit": limit}
-    given |= {"table": table, "min_rows": min_rows}
-    return Call("GET", f"{_BASE}history?{urlencode(given)}", _history)
+    parameters = {"database": database, "grep": grep, "cursor": cursor or "", "limit": limit}
+    parameters |= {"table": table, "min_rows": min_rows}
+    return Call("GET", f"{_BASE}history?{urlencode(parameters)}", _history)
 
 
 def position(database: str, at: Point) -> Call[str]:
-    given = {"database": database, "at": _point(at)}
-    return Call("GET", f"{_BASE}resolve?{urlencode(given)}", _position)
+    parameters = {"database": database, "at": _point(at)}
+    return Call("GET", f"{_BASE}resolve?{urlencode(parameters)}", _position)
 
 
 def bookmarks(database: str) -> Call[dict[str, str]]:
@@ -361,7 +367,11 @@ def delete_bookmark(database: str, name: str) -> Call[str]:
 def fork(database: str, name: str, at: Point, ttl: float | str | None) -> Call[Forked]:
     body = orjson.dumps({"database": database, "name": name, "at": _point(at), "ttl": ttl})
     return Call(
-        "POST", f"{_BASE}fork", lambda body: made(Forked, orjson.loads(body)), body, writes=True
+        "POST",
+        f"{_BASE}fork",
+        lambda body: from_json(Forked, orjson.loads(body)),
+        body,
+        writes=True,
     )
 
 
@@ -372,7 +382,7 @@ def restore(
     return Call(
         "POST",
         f"{_BASE}restore",
-        lambda body: made(Restored, orjson.loads(body)),
+        lambda body: from_json(Restored, orjson.loads(body)),
         orjson.dumps(members),
         writes=True,
         idempotency_key=key_of(idempotency_key),
@@ -385,18 +395,19 @@ def manage(
     arguments: Mapping[str, object],
     read: Callable[[bytes], T],
 ) -> Call[T]:
-    """A call of the management API. Arguments that are None are left out. A change is never sent
-    again if its outcome is unknown."""
-    given = {name: value for name, value in arguments.items() if value is not None}
+    """Return a call of the management API, leaving out the arguments that are None. A POST changes
+    something, so it is not retried if its outcome is unknown."""
+    parameters = {name: value for name, value in arguments.items() if value is not None}
     if method == "POST":
-        return Call(method, f"{_ADMIN}{path}", read, orjson.dumps(given), writes=True)
-    query_string = f"?{urlencode(given)}" if given else ""
+        return Call(method, f"{_ADMIN}{path}", read, orjson.dumps(parameters), writes=True)
+    query_string = f"?{urlencode(parameters)}" if parameters else ""
     return Call(method, f"{_ADMIN}{path}{query_string}", read)
 
 
-def made(kind: type[T], members: Mapping[str, Any]) -> T:
-    """Build a result of this class from its JSON. Unknown members are ignored, because a newer
-    gateway may send more than this client knows. An older one may lack a field with a default."""
+def from_json(kind: type[T], members: Mapping[str, Any]) -> T:
+    """Build an instance of the attrs class ``kind`` from a decoded JSON object. Unknown keys are
+    ignored, because a newer gateway may send more. A field that an older gateway omits keeps its
+    default."""
     names = [field.name for field in fields(kind) if field.name in members]
     return kind(**{name: members[name] for name in names})
 
@@ -411,8 +422,8 @@ def _point(at: Point) -> str:
 def _history(body: bytes) -> History:
     members = orjson.loads(body)
     for entry in members["entries"]:
-        entry["writes"] = [made(HistoryWrite, write) for write in entry["writes"]]
-    entries = tuple(made(HistoryEntry, entry) for entry in members["entries"])
+        entry["writes"] = [from_json(HistoryWrite, write) for write in entry["writes"]]
+    entries = tuple(from_json(HistoryEntry, entry) for entry in members["entries"])
     return History(entries, tuple(members["gaps"]), members["next_cursor"])
 
 
@@ -429,15 +440,17 @@ def _queries(statements: Iterable[Statement]) -> list[Any]:
     ]
 
 
-def key_of(given: Key) -> str | None:
+def key_of(key: Key) -> str | None:
     """Return the idempotency key to send, or None. Raises ValueError for an invalid key."""
-    if given is True:
+    if key is True:
         return secrets.token_hex(16)
-    if given is False:
+    if key is False:
         return None
-    if not _KEY.fullmatch(given):
-        raise ValueError("an idempotency key has 1 to 128 printable ASCII characters, and no space")
-    return given
+    if not _IDEMPOTENCY_KEY.fullmatch(key):
+        raise ValueError(
+            "an idempotency key must be 1 to 128 printable ASCII characters, no spaces"
+        )
+    return key
 
 
 def _rows(body: bytes) -> Rows:
@@ -500,7 +513,7 @@ def _success(body: bytes) -> bool:
 
 
 def _imported(body: bytes) -> Imported:
-    return made(Imported, {"undo": None} | orjson.loads(body))
+    return from_json(Imported, {"undo": None} | orjson.loads(body))
 
 
 def _affected(body: bytes) -> int:

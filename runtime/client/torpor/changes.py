@@ -15,13 +15,14 @@ from torpor.calls import Call, Key
 from torpor.values import Arguments, Value, json_of
 
 WAIT_S: Final = 120.0
-"""How long one request of a follower waits for news."""
+"""The seconds for which one long poll of ``follow`` or ``live`` waits for a change."""
 RETRY_S: Final = 1.0
+"""The seconds for which ``follow`` and ``live`` pause before they try again."""
 
 
 @frozen
 class Change:
-    """One changed row, or a notice.
+    """One changed row, or a notice about a whole table or database (``reload`` or ``drop``).
 
     ``reload`` means that rows of ``table`` have changed which are not listed, so that the table has
     to be read again. Without a table, that holds for all tables and for the schema. ``drop`` means
@@ -30,21 +31,25 @@ class Change:
     op: Literal["insert", "update", "delete", "reload", "drop"]
     table: str | None = None
     key: dict[str, Value] | None = None
-    """The columns of the table's primary key, or else its ``rowid``."""
+    """The values of the row's primary key by column name, or its ``rowid`` if the table has no
+    primary key."""
     row: dict[str, Value] | None = None
-    """The values after an insert, or those that an update has changed."""
+    """The new values by column name: the whole row for an insert, and only the changed columns for
+    an update."""
     old: dict[str, Value] | None = None
-    """The values before a delete, or those that an update has replaced."""
+    """The old values by column name: the whole row for a delete, and only the changed columns for
+    an update."""
 
 
 @frozen
 class Batch:
-    """The changes of whole transactions, which were committed together."""
+    """The changes of one or more complete transactions that were committed together."""
 
     changes: tuple[Change, ...]
     position: str | None = None
     time: float | None = None
-    """In Unix seconds. This and ``position`` are None for a notice that is no write."""
+    """The time of the commit, in Unix seconds. This and ``position`` are None if the batch is only
+    a ``reload`` or ``drop`` notice that no write has caused."""
 
 
 @frozen
@@ -53,16 +58,17 @@ class Changes:
 
     database: str
     batches: tuple[Batch, ...]
-    """In the order of their commits."""
+    """The batches of changes, in the order in which they were committed."""
     cursor: str | None
-    """The cursor after these batches. It is None if the database was dropped."""
+    """The cursor with which to request the changes after these batches. It is None if the database
+    was dropped."""
     more: bool = False
     """Whether further changes may be ready."""
 
 
 @frozen
 class WrittenRows:
-    """The rows that one request has changed, with those of its triggers and foreign keys."""
+    """The rows that one request has changed, including the changes by triggers and foreign keys."""
 
     request: str
     changes: tuple[Change, ...]
@@ -72,11 +78,11 @@ class WrittenRows:
 
 @frozen
 class Preview:
-    """What a dry run would have changed."""
+    """The result of a dry run: what the statements would have changed."""
 
     changes: tuple[Change, ...]
-    """The rows, with those of triggers and foreign keys. A ``reload`` stands for a table whose rows
-    are more than a result may have, or cannot be listed."""
+    """The rows that would change, including by triggers and foreign keys. If a table's changed rows
+    are too many for a result, or cannot be listed, one ``reload`` change takes their place."""
     tables: dict[str, dict[str, int]]
     """How many rows would be ``inserted``, ``updated`` and ``deleted`` in each table."""
     schema: bool
@@ -87,12 +93,14 @@ class Preview:
 
 @frozen
 class Skipped:
-    """A change that a revert has left out."""
+    """A change of one row that a revert has not undone, because it conflicts with later writes."""
 
     change: Change
-    """It has no ``row``, but ``old`` has the values that were not put back."""
+    """The change that was not undone. Its ``row`` is None, and its ``old`` has the values that the
+    revert would have put back."""
     cause: str
-    """Continues a sentence whose subject is the row."""
+    """Why the row was skipped, as the rest of a sentence about the row, such as "was updated by the
+    later write at 3.1042"."""
 
 
 @frozen
@@ -101,22 +109,26 @@ class Reverted:
 
     request: str
     rows: int
-    """How many rows were put back, or would be."""
+    """How many rows the revert has put back, or would put back if it was a dry run."""
     repeated: bool
-    """Whether an earlier request with the same idempotency key had already done this."""
+    """Whether an earlier request with the same idempotency key had already done the revert."""
     renumbered: int
-    """How many of the rows have a new ``rowid``, because a later row has their old one."""
+    """How many of the rows that were put back have a new ``rowid``, because a later row has taken
+    their old one."""
     virtual_tables: list[str]
     """The virtual tables whose changes were undone with the rows."""
     skipped_rows: int
-    """How many rows were left out."""
+    """How many rows were not put back, because they conflict with later writes."""
     skipped: tuple[Skipped, ...]
-    """As many of those as a result may have."""
+    """The rows that were not put back. The list is cut off at the size limit of a result, so it may
+    have fewer than ``skipped_rows``."""
 
 
 @frozen
 class ChangedDatabases:
-    """The databases that may have changed. With ``all``, these are all that exist."""
+    """The names of the databases that may have changed since the previous request. If ``all`` is
+    true, the node could not tell, and has listed every matching database. Pass ``token`` to the
+    next request."""
 
     databases: list[str]
     all: bool
@@ -129,17 +141,19 @@ def written_rows(database: str, position: str, request: str) -> Call[WrittenRows
         changes = tuple(map(_change, members["changes"]))
         return WrittenRows(members["request"], changes, members["irreversible"])
 
-    given = {"database": database, "position": position, "request": request}
-    return Call("GET", f"/v1/database/history-rows?{urlencode(given)}", read)
+    parameters = {"database": database, "position": position, "request": request}
+    return Call("GET", f"/v1/database/history-rows?{urlencode(parameters)}", read)
 
 
 def dry_run(database: str, sql: str, args: Arguments) -> Call[Preview]:
     def read(body: bytes) -> Preview:
         members = orjson.loads(body)["preview"]
-        return calls.made(Preview, members | {"changes": tuple(map(_change, members["changes"]))})
+        return calls.from_json(
+            Preview, members | {"changes": tuple(map(_change, members["changes"]))}
+        )
 
-    given = {"database": database, "sql": sql, "args": json_of(args), "format": "rows"}
-    return Call("POST", "/v1/database/sql", read, orjson.dumps(given | {"dry_run": True}))
+    parameters = {"database": database, "sql": sql, "args": json_of(args), "format": "rows"}
+    return Call("POST", "/v1/database/sql", read, orjson.dumps(parameters | {"dry_run": True}))
 
 
 def revert(
@@ -148,14 +162,14 @@ def revert(
     def read(body: bytes) -> Reverted:
         members = orjson.loads(body)
         skipped = tuple(Skipped(_change(row), row["cause"]) for row in members["skipped"])
-        return calls.made(Reverted, members | {"skipped": skipped})
+        return calls.from_json(Reverted, members | {"skipped": skipped})
 
-    given = {"database": database, "position": position, "request": request}
+    parameters = {"database": database, "position": position, "request": request}
     return Call(
         "POST",
         "/v1/database/revert",
         read,
-        orjson.dumps(given | {"skip_conflicts": skip_conflicts, "dry_run": dry_run}),
+        orjson.dumps(parameters | {"skip_conflicts": skip_conflicts, "dry_run": dry_run}),
         writes=not dry_run,
         idempotency_key=calls.key_of(key),
     )
@@ -175,17 +189,17 @@ def since(database: str, after: str | None, wait: float) -> Call[Changes]:
         )
         return Changes(database, batches, members["cursor"], members["more"])
 
-    given = {"database": database, "after": after or "", "wait": wait}
-    return Call("GET", f"/v1/database/changes?{urlencode(given)}", read)
+    parameters = {"database": database, "after": after or "", "wait": wait}
+    return Call("GET", f"/v1/database/changes?{urlencode(parameters)}", read)
 
 
 def changed(app: str | None, match: str, token: str, wait: float) -> Call[ChangedDatabases]:
-    given = {"app": app, "match": match, "since": token, "wait": wait}
+    parameters = {"app": app, "match": match, "since": token, "wait": wait}
     return calls.manage(
         "GET",
         "database/changed",
-        given,
-        lambda body: calls.made(ChangedDatabases, orjson.loads(body)),
+        parameters,
+        lambda body: calls.from_json(ChangedDatabases, orjson.loads(body)),
     )
 
 

@@ -1,4 +1,5 @@
-"""Names the columns of a result as the keys of a JSON object, for the gateway and the command."""
+"""Makes the column names of a result unique, so that the gateway and the ``torpor`` command can use
+them as the keys of a JSON object."""
 
 from __future__ import annotations
 
@@ -11,15 +12,15 @@ def distinct(columns: Sequence[str]) -> list[str]:
     taken = set(columns)
     if len(taken) == len(columns):
         return [*columns]
-    following: dict[str, int] = {}
+    next_suffix: dict[str, int] = {}
     names: list[str] = []
     for column in columns:
         name = column
-        n = following.get(column, 0)
+        n = next_suffix.get(column, 0)
         if n:
             while (name := f"{column}:{n}") in taken:
                 n += 1
             taken.add(name)
-        following[column] = n + 1
+        next_suffix[column] = n + 1
         names.append(name)
     return names

@@ -30,7 +30,7 @@ from torpor.dbapi_errors import (
     ProgrammingError,
     Warning,  # noqa: A004  (PEP 249 names it)
 )
-from torpor.dsn import parsed
+from torpor.dsn import parse_dsn
 from torpor.session import Session
 from torpor.shared import SharedClient, trusting
 
@@ -70,22 +70,24 @@ __all__ = [
 
 apilevel: Final = "2.0"
 threadsafety: Final = 1
-"""Threads may share the module, but not a connection, because it has one transaction."""
+"""The value 1 of PEP 249: threads may share the module, but not a connection, because a connection
+has only one transaction."""
 paramstyle: Final = "qmark"
-"""``:name`` works too, with a mapping of arguments."""
+"""Parameters are written as ``?``. ``:name`` works too, with a mapping of arguments."""
 sqlite_version_info: Final = (3, 55, 0)
 """The version of SQLite that runs statements on the server."""
 sqlite_version: Final = ".".join(map(str, sqlite_version_info))
 
 
-class _Kind:
-    """A type object of PEP 249. It equals the declared types of its columns."""
+class _TypeObject:
+    """A type object of PEP 249, such as ``STRING``. It compares equal to any declared column type
+    that contains one of ``parts``, ignoring case."""
 
     def __init__(self, *parts: str) -> None:
         self._parts = parts
 
     def __eq__(self, declared: object) -> bool:
-        if isinstance(declared, _Kind):
+        if isinstance(declared, _TypeObject):
             return declared is self
         return isinstance(declared, str) and any(part in declared.upper() for part in self._parts)
 
@@ -93,11 +95,11 @@ class _Kind:
         return hash(self._parts)
 
 
-STRING: Final = _Kind("CHAR", "CLOB", "TEXT")
-BINARY: Final = _Kind("BLOB", "BINARY")
-NUMBER: Final = _Kind("INT", "REAL", "FLOA", "DOUB", "NUM", "DEC", "BOOL")
-DATETIME: Final = _Kind("DATE", "TIME")
-ROWID: Final = _Kind("INTEGER")
+STRING: Final = _TypeObject("CHAR", "CLOB", "TEXT")
+BINARY: Final = _TypeObject("BLOB", "BINARY")
+NUMBER: Final = _TypeObject("INT", "REAL", "FLOA", "DOUB", "NUM", "DEC", "BOOL")
+DATETIME: Final = _TypeObject("DATE", "TIME")
+ROWID: Final = _TypeObject("INTEGER")
 
 Binary = bytes
 Date = dt.date
@@ -138,8 +140,8 @@ def connect(
     """Open a connection to one database. This sends nothing yet.
 
     Args:
-        dsn: ``torpor://:KEY@HOST:PORT/APP/DATABASE?OPTIONS``, see :mod:`torpor.dsn`. What it gives
-            overrides the arguments below.
+        dsn: ``torpor://:KEY@HOST:PORT/APP/DATABASE?OPTIONS``, see :mod:`torpor.dsn`. Its parts and
+            options override the arguments below.
         app: The application's name.
         database: The database's name.
         key: An API key of the application.
@@ -153,8 +155,8 @@ def connect(
         timeout: Seconds for each request, retries included.
         consistency: As for :meth:`torpor.Database.query`.
         foreign_keys: Overrides the database's setting for this connection.
-        must_exist: A read fails if the database does not exist. By default such a database reads as
-            an empty one. Only a write that succeeds creates it.
+        must_exist: With ``True``, a read fails if the database does not exist. By default such a
+            database reads as an empty one. Only a write that succeeds creates it.
         create: With ``False``, both reads and writes fail if the database does not exist, so the
             connection never creates it. A gateway of 0.5.0 treats this as ``must_exist``.
         check_same_thread: Ignored. It is accepted for code written for sqlite3.
@@ -169,17 +171,17 @@ def connect(
     """
     try:
         if dsn is not None:
-            where = parsed(dsn, key)
-            app = where.app
-            database = where.database
-            key = where.key
-            peers = where.peers
-            autocommit = autocommit if where.autocommit is None else where.autocommit
-            isolation_level = where.transaction_mode or isolation_level
-            ca = where.ca or ca
-            timeout = where.timeout or timeout
-            consistency = where.consistency or consistency
-            foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
+            address = parse_dsn(dsn, key)
+            app = address.app
+            database = address.database
+            key = address.key
+            peers = address.peers
+            autocommit = autocommit if address.autocommit is None else address.autocommit
+            isolation_level = address.transaction_mode or isolation_level
+            ca = address.ca or ca
+            timeout = address.timeout or timeout
+            consistency = address.consistency or consistency
+            foreign_keys = foreign_keys if address.foreign_keys is None else address.foreign_keys
         if ca and not all(peer.startswith("https://") for peer in peers):
             raise ValueError("ca needs TLS: use https addresses, or tls=true")
         client = client_factory(app, peers, key, timeout=timeout, **trusting(ca))

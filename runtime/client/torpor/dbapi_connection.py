@@ -37,7 +37,8 @@ _LIMITS: Final = {sqlite3.SQLITE_LIMIT_COLUMN: 2000, sqlite3.SQLITE_LIMIT_VARIAB
 _BATCH: Final = 500
 """The most statements in one request of ``executemany`` or ``executescript``."""
 _BATCH_CHARACTERS: Final = 200_000
-"""The most characters of SQL and arguments in such a request, unless one statement has more."""
+"""The most characters of SQL and arguments in one request of ``executemany`` or ``executescript``.
+A single statement that is longer is sent alone."""
 
 
 class Connection:
@@ -67,8 +68,9 @@ class Connection:
 
     @property
     def autocommit(self) -> bool:
-        """Whether a transaction begins only with BEGIN. Setting it to True commits. After setting
-        it to False, any statement begins one."""
+        """Whether each statement commits by itself unless the program has sent BEGIN. Setting this
+        to True commits the open transaction. After setting it to False, any statement begins a
+        transaction."""
         return self._autocommit
 
     @autocommit.setter
@@ -80,7 +82,8 @@ class Connection:
 
     @property
     def isolation_level(self) -> str | None:
-        """The word after an implicit BEGIN, such as ``IMMEDIATE``. None means autocommit."""
+        """The mode in which implicit transactions begin, such as ``IMMEDIATE``, or "" for a plain
+        BEGIN. None means autocommit."""
         return None if self._autocommit else self._level
 
     @isolation_level.setter
@@ -114,7 +117,7 @@ class Connection:
         """Return the server's ``SQLITE_LIMIT_COLUMN`` or ``SQLITE_LIMIT_VARIABLE_NUMBER``, as in
         sqlite3. Raises :class:`ProgrammingError` for any other category."""
         if category not in _LIMITS:
-            raise ProgrammingError("only the limits on columns and on parameters are known")
+            raise ProgrammingError("getlimit() knows only the limits on columns and on parameters")
         return _LIMITS[category]
 
     def create_function(
@@ -138,19 +141,20 @@ class Connection:
         self.create_function(name, n_arg, aggregate_class)
 
     def check_functions(self, statements: Iterable[Sql]) -> None:
-        """Raise :class:`NotSupportedError` if one of these statements may use a registered
-        function. A cursor calls this before it runs them."""
+        """Raise :class:`NotSupportedError` if one of these statements may call a Python function
+        from :meth:`create_function`. A cursor calls this before it runs the statements."""
         if self._functions.names:
-            with _errors():
+            with _translating_errors():
                 self.drive(self._functions.check(self.session, statements))
 
     def drive(self, exchange: Exchange[T]) -> T:
-        """Run an exchange of :attr:`session`, and return its result."""
+        """Send the requests of ``exchange``, a generator from a method of :attr:`session`, and
+        return its result."""
         return drive(self._client, exchange)
 
     def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
         """Return a new cursor. ``factory`` builds it from the connection, if given."""
-        _ = self.session
+        _ = self.session  # This raises an error if the connection is closed.
         return (factory or Cursor)(self)
 
     def execute(self, operation: str, parameters: Any = None) -> Cursor:
@@ -166,8 +170,9 @@ class Connection:
         return self.cursor().executescript(script)
 
     def begin(self) -> None:
-        """Begin the transaction that the next statement would begin, if any. A SAVEPOINT needs
-        this: outside a transaction, its RELEASE commits."""
+        """Begin a transaction now, unless one is open or the connection is in autocommit mode. Call
+        this before a SAVEPOINT, because releasing a savepoint that was made outside a transaction
+        commits."""
         if not self._autocommit and not self.in_transaction:
             Cursor(self).execute(_BEGIN[self._level].text)
 
@@ -185,7 +190,7 @@ class Connection:
             OperationalError: Nothing was committed. Roll back, and run the transaction again.
             InternalError: The outcome is unknown. Call ``commit`` again to learn it.
         """
-        with _errors():
+        with _translating_errors():
             self.drive(self.session.commit())
 
     def rollback(self) -> None:
@@ -194,12 +199,13 @@ class Connection:
         Raises:
             InternalError: The outcome of its commit is unknown. The connection remains usable.
         """
-        with _errors():
+        with _translating_errors():
             self.drive(self.session.rollback())
 
     def close(self) -> None:
         """Roll back, and close the connection."""
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session is not None:
             try:
                 self.drive(session.close())
@@ -256,11 +262,11 @@ class Cursor:
             InternalError: The server failed, or the outcome of a write is unknown.
         """
         session = self._reset()
-        if (sql := _single(operation)) is None:
+        if (sql := _only_statement(operation)) is None:
             return self
         args = _adapted(parameters)
         self.connection.check_functions((sql,))
-        with _errors():
+        with _translating_errors():
             result, self._buffer = self.connection.drive(
                 session.execute(sql, args, self.connection.begin_for(sql))
             )
@@ -289,13 +295,13 @@ class Cursor:
             Error: As for :meth:`execute`.
         """
         session = self._reset()
-        sql = _single(operation)
+        sql = _only_statement(operation)
         if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
             raise ProgrammingError("executemany() can only execute DML statements.")
         self.connection.check_functions((sql,))
         affected = 0
         for batch in _batches((sql, _adapted(parameters)) for parameters in seq_of_parameters):
-            with _errors():
+            with _translating_errors():
                 affected += self.connection.drive(
                     session.execute_batch(batch, self.connection.begin_for(sql))
                 )
@@ -316,7 +322,7 @@ class Cursor:
             Error: As for :meth:`execute`.
         """
         session = self._reset()
-        with _errors():
+        with _translating_errors():
             self.connection.drive(session.commit())
             self.connection.check_functions(split(script))
             for batch in _batches((sql, None) for sql in split(script)):
@@ -365,7 +371,9 @@ class Cursor:
 
     def close(self) -> None:
         """Discard the unread rows, and free the server's cursor."""
-        buffer, self._buffer, self._closed = self._buffer, RowBuffer(()), True
+        buffer = self._buffer
+        self._buffer = RowBuffer(())
+        self._closed = True
         with contextlib.suppress(ProgrammingError):
             self.connection.drive(self.connection.session.discard(buffer))
 
@@ -383,7 +391,8 @@ class Cursor:
 
 
 class Row(Sequence[Value]):
-    """A row factory like ``sqlite3.Row``: values by position, or by name in any case."""
+    """A row factory like ``sqlite3.Row``. A row's values can be looked up by position, or by column
+    name, ignoring case."""
 
     def __init__(self, cursor: Cursor, values: tuple[Value, ...]) -> None:
         self._description = cursor.description or ()
@@ -411,7 +420,7 @@ class Row(Sequence[Value]):
 
 
 @contextlib.contextmanager
-def _errors() -> Generator[None]:
+def _translating_errors() -> Generator[None]:
     try:
         yield
     except TorporError as error:
@@ -424,15 +433,15 @@ def _level(value: str) -> str:
     return value.upper()
 
 
-def _single(operation: str) -> Sql | None:
+def _only_statement(operation: str) -> Sql | None:
     """Return the only statement of a text, or None if the text has no statement."""
     try:
-        found = list(islice(split(operation), 2))
+        statements = list(islice(split(operation), 2))
     except ValueError as error:
         raise ProgrammingError(str(error)) from None
-    if len(found) > 1:
+    if len(statements) > 1:
         raise ProgrammingError("You can only execute one statement at a time.")
-    return found[0] if found else None
+    return statements[0] if statements else None
 
 
 def _adapted(parameters: Any) -> Arguments:
@@ -441,15 +450,16 @@ def _adapted(parameters: Any) -> Arguments:
     if parameters is None:
         return None
     if isinstance(parameters, Mapping):
-        given = cast("Mapping[str, Any]", parameters)
-        return {name: _adapted_value(value) for name, value in given.items()}
+        by_name = cast("Mapping[str, Any]", parameters)
+        return {name: _adapted_value(value) for name, value in by_name.items()}
     if not hasattr(parameters, "__getitem__"):
         raise ProgrammingError("parameters are of unsupported type")
     return [_adapted_value(value) for value in parameters]
 
 
 def _adapted_value(value: Any) -> Value:
-    """Dates and times become the texts that SQLite's functions accept, as in sqlite3."""
+    """Convert one parameter to a value that SQLite can store. As in sqlite3, dates and times become
+    ISO text, which SQLite's date functions accept."""
     if isinstance(value, dt.datetime):
         return value.isoformat(" ")
     if isinstance(value, (dt.date, dt.time)):

@@ -28,10 +28,11 @@ class Error(Exception):
     """The base of all exceptions of this module."""
 
     problem: Problem | None = None
-    """What the gateway reported; None if no request was sent."""
+    """The problem of the failed call that has caused this error, or None if the driver has raised
+    the error without such a call."""
     sqlite_errorname: str | None = None
-    """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``. A conflict has
-    ``SQLITE_BUSY``. None for an error that SQLite does not have."""
+    """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``. A transaction conflict
+    has ``SQLITE_BUSY``. It is None if SQLite has no code for the error."""
     sqlite_errorcode: int | None = None
 
     @property
@@ -69,7 +70,8 @@ class ProgrammingError(DatabaseError):
 
 
 class NotSupportedError(DatabaseError):
-    """The gateway does not allow this statement, or cannot do what a method asks."""
+    """The gateway does not allow this statement, or the statement uses a Python function, which the
+    server cannot call."""
 
 
 _BY_CODE: Final[dict[str, type[Error]]] = {
@@ -87,8 +89,8 @@ def translated(error: TorporError) -> Error:
     """The DB-API exception for a failed call."""
     code = "SQLITE_BUSY" if isinstance(error, Conflict) else error.code
     match error:
-        # These must not become an OperationalError, after which programs run their transaction
-        # again.
+        # These must not become an OperationalError. After that error, programs run their
+        # transaction again, which could repeat a write that has committed.
         case MayHaveCommitted() | ServerFailed():
             kind = InternalError
         case SQLRefused():
@@ -99,9 +101,9 @@ def translated(error: TorporError) -> Error:
         case _:
             primary = (code or "").removeprefix("SQLITE_").partition("_")[0]
             kind = _BY_CODE.get(primary, OperationalError)
-    # Programs compare the message with SQLite's.
-    made = kind(error.detail if error.type == "sql-error" else str(error))
-    made.problem = error.problem
-    made.sqlite_errorname = code
-    made.sqlite_errorcode = getattr(sqlite3, code or "", None)
-    return made
+    # An error of SQLite keeps its exact message, because programs compare that text.
+    exception = kind(error.detail if error.type == "sql-error" else str(error))
+    exception.problem = error.problem
+    exception.sqlite_errorname = code
+    exception.sqlite_errorcode = getattr(sqlite3, code or "", None)
+    return exception

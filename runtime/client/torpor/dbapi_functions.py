@@ -4,10 +4,10 @@ SQLite runs on the server, and cannot call them. Many programs register some at 
 and seldom use them, so the registration succeeds, and a statement that uses one is rejected.
 
 The dangerous case is a function that overrides one of the server's, such as ``lower`` or ``like``.
-The server would run its own in silence, also inside a view, a trigger, an index or a constraint.
+The server would silently run its own, even inside a view, a trigger, an index or a constraint.
 So a connection with such a function reads the schema's definitions before each transaction.
 
-No function of Python is known to be the same as the server's, so there is no exception. Even
+No Python function is exempt, because none is known to behave exactly like the server's. Even
 ``math.sqrt`` fails for -1 and for NULL, where SQLite's ``sqrt`` returns NULL.
 """
 
@@ -27,16 +27,19 @@ from torpor.values import Arguments, Rows
 _KEYWORDS: Final = frozenset(
     {"GLOB", "LIKE", "MATCH", "REGEXP", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP"}
 )
-"""SQLite implements each of these by a call of the function with the same name."""
+"""The SQL keywords that SQLite implements by calling a function of the same name, which a program
+may have registered."""
 _BEFORE_A_TABLE: Final = frozenset({".", "EXISTS", "INTO", "REFERENCES", "TABLE", "VIEW"})
-"""After one of these tokens, a name with parentheses is a table with its columns."""
+"""After one of these tokens, a name that is followed by parentheses is a table, and not a function
+call."""
 _OVERRIDDEN: Final = """
 SELECT json_group_array(DISTINCT upper(name)) FROM pragma_function_list
 WHERE upper(name) IN (SELECT value FROM json_each(?))"""
 _DEFINITIONS: Final = """
 SELECT json_group_array(json_array(type, name, sql)) FROM {}.sqlite_schema
 WHERE EXISTS (SELECT 1 FROM json_each(?) WHERE instr(upper(sql), value))"""
-"""Finds the definitions whose text contains one of the names, and which therefore may call it."""
+"""The query for the schema's definitions whose SQL contains one of the given function names, and
+which therefore may call that function."""
 
 
 class Functions:
@@ -44,14 +47,17 @@ class Functions:
 
     def __init__(self) -> None:
         self.names = frozenset[str]()
-        """The names, in upper case, that no statement may use."""
+        """The names of the registered functions, in upper case. No statement may call them."""
         self._overridden: frozenset[str] | None = None
-        """Those of the names that the server has too, or None if it has not been asked."""
+        """The registered names for which the server has a function of its own, or None if the
+        server has not been queried for them yet."""
         self._is_schema_checked = False
-        """Whether the definitions have been checked for the present transaction."""
+        """Whether the schema's definitions have been checked for calls of registered functions
+        during the current transaction."""
 
     def register(self, name: str) -> None:
-        """Add a function. Its number of arguments does not matter, because calls are not parsed."""
+        """Record a function's name, so that statements which call it are rejected. They are
+        rejected whatever their number of arguments, because calls are not parsed."""
         self.names |= {name.upper()}
         self._overridden = None
         self._is_schema_checked = False
@@ -74,13 +80,17 @@ class Functions:
             self._is_schema_checked = True
 
     def _check_schema(self, session: Session) -> Exchange[None]:
-        """A definition that calls a function which the server lacks needs no check, because SQLite
-        fails with "no such function" when a statement uses it."""
+        """Raise :class:`NotSupportedError` if a view, trigger, index or table calls a registered
+        function that the server has too.
+
+        A function that the server lacks needs no check, because SQLite fails with "no such
+        function" when a statement uses the definition."""
         overridden = self._overridden
         schemas = ["main"]
         if overridden is None:
             overridden = frozenset[str]((yield from _select(session, _OVERRIDDEN, self.names)))
-            # One look at the temporary objects is enough, because later ones pass `check`.
+            # Temporary objects are checked only once, because any later one is created by a
+            # statement of this connection, which `check` examines.
             schemas.append("temp")
         for schema in schemas if overridden else ():
             definitions = yield from _select(session, _DEFINITIONS.format(schema), overridden)
@@ -90,7 +100,8 @@ class Functions:
 
 
 def _select(session: Session, query: str, names: frozenset[str]) -> Exchange[list[Any]]:
-    """Run a query that takes the names as a JSON array, and returns one JSON array."""
+    """Run a query whose only parameter is ``names`` as a JSON array, and whose only result is a
+    JSON array. Return that result as a list."""
     args: Arguments = [json.dumps(sorted(names))]
     rows, _ = yield from session.execute(next(split(query)), args, None)
     assert isinstance(rows, Rows)

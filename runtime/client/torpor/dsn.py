@@ -5,9 +5,11 @@ It has the form ``torpor://:KEY@HOST:PORT/APP/DATABASE``. Options follow after a
 ``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
 ``foreign_keys=false``, ``ca=FILE`` (TLS, with this CA as the only trusted one).
 
-The key is the password, because that is what frameworks hide in logs and error reports.
+The API key takes the place of the URL's password, because frameworks hide passwords in logs and
+error reports.
 
-An unknown option is an error. If it were ignored, a misspelt ``tls`` would send the key in clear.
+An unknown option is an error. If it were ignored, a misspelt ``tls`` would cause the key to be sent
+unencrypted.
 """
 
 from __future__ import annotations
@@ -26,8 +28,9 @@ DEFAULT_PORT: Final = 8080
 
 
 @frozen
-class Where:
-    """A database, and how to reach it. Options that are not given are None."""
+class Dsn:
+    """The parsed address of a database: its name, the key, the gateways and the connection's
+    options. An option that the address does not give is None."""
 
     app: str
     database: str
@@ -37,40 +40,41 @@ class Where:
     timeout: float | None = None
     consistency: Consistency | None = None
     transaction_mode: str | None = None
-    """The word after BEGIN, in upper case."""
+    """How transactions begin: ``DEFERRED``, ``IMMEDIATE`` or ``EXCLUSIVE``."""
     foreign_keys: bool | None = None
     ca: str | None = None
     """The path of the CA's certificate."""
 
 
-def parsed(dsn: str, key: str = "") -> Where:
-    """Parse a database's address. ``key`` is used if it has no password. Raises ValueError if it is
-    invalid."""
+def parse_dsn(dsn: str, key: str = "") -> Dsn:
+    """Parse a database's ``torpor://`` address. ``key`` is used if the address has no password.
+    Raises ValueError if the address is invalid."""
     url = urlsplit(dsn)
     if url.scheme != SCHEME:
-        raise ValueError(f"an address is {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
+        raise ValueError(f"the address must have the form {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
     query = parse_qsl(url.query, keep_blank_values=True, strict_parsing=bool(url.query))
     path = unquote(url.path.lstrip("/"))
-    return where(
+    return dsn_from_parts(
         url.username, unquote(url.password or "") or key, url.hostname, url.port, path, query
     )
 
 
-def where(
+def dsn_from_parts(
     user: str | None,
     key: str,
     host: str | None,
     port: int | None,
     path: str,
     query: Sequence[tuple[str, str]],
-) -> Where:
-    """Read an address that is already split into its parts. Raises ValueError."""
+) -> Dsn:
+    """Build a :class:`Dsn` from a URL that is already split into its parts. Raises ValueError if
+    they are invalid."""
     if user:
         raise ValueError(f"the key is the password, and follows a colon: {SCHEME}://:KEY@HOST/…")
     app, slash, database = path.partition("/")
     if not (key and host and app and slash and database):
-        raise ValueError(f"an address is {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
-    others: list[str] = []
+        raise ValueError(f"the address must have the form {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
+    other_peers: list[str] = []
     autocommit: bool | None = None
     timeout: float | None = None
     consistency: Consistency | None = None
@@ -81,37 +85,37 @@ def where(
     for name, value in query:
         match name:
             case "peer":
-                others.append(value)
+                other_peers.append(value)
             case "tls":
-                tls = _switch(name, value)
+                tls = _parse_boolean(name, value)
             case "ca" if value:
                 ca = value
             case "autocommit":
-                autocommit = _switch(name, value)
+                autocommit = _parse_boolean(name, value)
             case "timeout":
                 timeout = float(value)
                 if not 0 < timeout < inf:
-                    raise ValueError(f"timeout is a number of seconds above 0, not {value}")
+                    raise ValueError(f"timeout must be a number of seconds above 0, not {value}")
             case "consistency" if value in ("weak", "strong", "none"):
                 consistency = value
             case "transaction_mode" if value.upper() in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
                 mode = value.upper()
             case "foreign_keys":
-                foreign_keys = _switch(name, value)
+                foreign_keys = _parse_boolean(name, value)
             case _:
-                raise ValueError(f"{name}={value} is not understood")
+                raise ValueError(f"{name}={value} in the address is an unknown option or value")
     if ca and tls is False:
         raise ValueError("ca needs TLS: remove tls=false")
     scheme = "https" if tls or ca else "http"
     bracketed = f"[{host}]" if ":" in host else host
-    peers = (f"{bracketed}:{port or DEFAULT_PORT}", *others)
+    peers = (f"{bracketed}:{port or DEFAULT_PORT}", *other_peers)
     addresses = tuple(f"{scheme}://{peer}" for peer in peers)
-    return Where(
+    return Dsn(
         app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys, ca
     )
 
 
-def _switch(name: str, value: str) -> bool:
+def _parse_boolean(name: str, value: str) -> bool:
     if value not in ("true", "false"):
-        raise ValueError(f"{name} is true or false, not {value!r}")
+        raise ValueError(f"{name} must be true or false, not {value!r}")
     return value == "true"

@@ -15,7 +15,8 @@ PREFIX: Final = "urn:torpor:problem:"
 
 @frozen
 class Problem:
-    """A problem document (RFC 9457) from a gateway, or the client's own if none responded."""
+    """The description of a failure: a problem document (RFC 9457) from a gateway, or one that the
+    client has made itself, as when no gateway responded."""
 
     type: str
     """The problem's type, without its URN prefix. The client's own types include ``unreachable``,
@@ -27,11 +28,12 @@ class Problem:
     retry_after: float | None = None
     """The seconds to wait before a retry, or None if the gateway names no delay."""
     idempotency_key: str | None = None
-    """The key of the write. With this key, it may be repeated."""
+    """The idempotency key of the failed write, if it had one. It is safe to repeat the write with
+    this key."""
     code: str | None = None
     """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``."""
     limit: str | None = None
-    """The limit that a problem of the type ``too-large`` has exceeded."""
+    """For the type ``too-large``, the name of the limit that was exceeded, such as ``rows``."""
 
 
 class TorporError(Exception):
@@ -79,7 +81,7 @@ class TorporError(Exception):
 
 
 class Refused(TorporError):
-    """The request was rejected, and a retry would be too. Change it first."""
+    """The request was rejected, and would be rejected again. Do not retry it unchanged."""
 
 
 class SQLError(Refused):
@@ -95,7 +97,7 @@ class Unauthorized(Refused):
 
 
 class Forbidden(Refused):
-    """The key is valid, but its scope does not allow this."""
+    """The key is valid, but is not allowed to make this request."""
 
 
 class NoSuchDatabase(Refused):
@@ -103,7 +105,8 @@ class NoSuchDatabase(Refused):
 
 
 class NotInHistory(Refused):
-    """The point is before the retention, in the future, in a gap, or an unknown bookmark."""
+    """The requested point in a database's history is not available: it is older than the history
+    that is kept, is in the future, lies in a gap of the history, or is an unknown bookmark."""
 
 
 class CursorReset(Refused):
@@ -138,9 +141,11 @@ class Timeout(Unavailable):
 
 
 class Conflict(TorporError):
-    """The transaction was rolled back: what it had read has changed, the write lock did not come in
-    time, or it was idle for too long. Run it again from its beginning. With the type ``exists``,
-    the name of a fork is taken."""
+    """The transaction was rolled back, because rows that it had read have changed, it did not get
+    the write lock in time, or it was idle for too long. Run it again from its beginning.
+
+    If ``type`` is ``exists``, the error means instead that the name of a new fork is already
+    taken."""
 
 
 class MayHaveCommitted(TorporError):
@@ -175,13 +180,13 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
 
 
 def error_of(problem: Problem) -> TorporError:
-    """Return the exception for a problem. If the type is unknown because the gateway is newer, the
-    HTTP status decides."""
+    """Return the exception for a problem. If the problem's type has no class of its own, as with a
+    type from a newer gateway, the HTTP status determines the class."""
     if problem.may_have_committed:
         return MayHaveCommitted(problem)
-    named = _BY_TYPE.get(problem.type)
-    if named is not None:
-        return named(problem)
+    error_class = _BY_TYPE.get(problem.type)
+    if error_class is not None:
+        return error_class(problem)
     status = problem.status or 503
     if status < 500:
         return Refused(problem)
@@ -191,6 +196,7 @@ def error_of(problem: Problem) -> TorporError:
 
 
 def rejected(error: TorporError) -> bool:
-    """Whether a step of a transaction certainly had no effect. An error about the key or the rate
-    does not show that: an earlier try of the same step may have run."""
+    """Whether this error proves that a transaction's request had no effect. An error about the API
+    key or the rate limit does not prove that, because an earlier try of the request may have
+    run."""
     return isinstance(error, Refused) and error.status not in (401, 403, 429)

@@ -24,29 +24,32 @@ Figure: TypeAlias = Literal["requests", "errors", "seconds", "mean_seconds", "ma
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
-def _one(kind: type[T]) -> Callable[[Any], T]:
-    return lambda item: item if isinstance(item, kind) else calls.made(kind, item)
+def _converter(kind: type[T]) -> Callable[[Any], T]:
+    return lambda item: item if isinstance(item, kind) else calls.from_json(kind, item)
 
 
-def _each(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
-    return lambda items: tuple(map(_one(kind), items))
+def _tuple_converter(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
+    return lambda items: tuple(map(_converter(kind), items))
 
 
 @frozen
 class Identity:
-    """The caller. ``key`` is its id, and ``app`` is empty for an operator."""
+    """Who the caller is. ``key`` is the id of its API key, and ``app`` is its application, which is
+    empty for an operator key."""
 
     key: str
     app: str
     scope: Scope
     databases: str
     time: float | None
-    """The cluster's time in Unix seconds, or None while no majority of its clocks confirms it."""
+    """The cluster's time in Unix seconds, or None while no majority of the nodes' clocks agrees on
+    it."""
 
 
 @frozen
 class DatabaseInfo:
-    """A database. ``replicas`` counts those on nodes that are up, of ``replication_factor``."""
+    """The state, size and use of a database. ``replicas`` counts its replicas on nodes that are up,
+    and ``replication_factor`` is how many it should have."""
 
     app: str
     name: str
@@ -65,7 +68,8 @@ class DatabaseInfo:
 
 @frozen
 class Replicas:
-    """What each member of a database reports of its replica. ``sealed_at``: a log index."""
+    """What each member of a database reports about its replica. ``sealed_at`` is the Raft log index
+    at which the database hibernates, if it does."""
 
     phase: str
     sealed_at: int | None
@@ -74,8 +78,11 @@ class Replicas:
 
 @frozen
 class NodeUsage:
-    """``machines``: the resources of each node, by peer id. ``requests`` and ``awake`` databases:
-    one number for each ``step_s`` seconds, oldest first."""
+    """The resources of the nodes, and the cluster's recent load.
+
+    ``machines`` has each node's disk, memory and awake replicas, by peer id. ``requests`` and
+    ``awake`` are time series of the requests and of the awake databases, with one number for each
+    ``step_s`` seconds, oldest first."""
 
     machines: dict[str, dict[str, float]]
     step_s: int
@@ -85,8 +92,8 @@ class NodeUsage:
 
 @frozen
 class NodeCheck:
-    """If ``safe`` is true, any one node can be stopped. Otherwise ``missing`` says what to wait
-    for. ``unprotected`` counts the databases that have too few replicas to spare one."""
+    """Whether it is ``safe`` to stop any one node. If it is not, ``missing`` says what to wait for.
+    ``unprotected`` counts the databases that have too few replicas to spare one."""
 
     safe: bool
     missing: list[str]
@@ -95,7 +102,8 @@ class NodeCheck:
 
 @frozen
 class Inspected:
-    """A database as one node sees it, with that node's last ``decisions`` about it."""
+    """A database's state and members as the responding node sees them, with that node's last
+    ``decisions`` about the database."""
 
     app: str
     name: str
@@ -108,8 +116,8 @@ class Inspected:
 
 @frozen
 class KeyInfo:
-    """An API key, without its secret. ``expires`` is 0 for never, and ``row_limit`` 0 for
-    none."""
+    """An API key, without its secret. ``expires`` is in Unix seconds, or 0 for never. ``row_limit``
+    is the most rows that one transaction may change, or 0 for no limit."""
 
     id: str
     name: str
@@ -123,7 +131,8 @@ class KeyInfo:
 
 @frozen
 class NewKey(KeyInfo):
-    """A key that was just created. Its text, ``key``, cannot be read again."""
+    """An API key that was just created. ``key`` is its secret text, which cannot be retrieved
+    again."""
 
     key: str = field(repr=False)
     detail: str
@@ -131,7 +140,8 @@ class NewKey(KeyInfo):
 
 @frozen
 class AppInfo:
-    """An application. A limit is 0 for none, and None if the nodes' settings apply."""
+    """An application, with its number of databases and its limits. A limit of 0 means unlimited,
+    and None means that the limit in the nodes' settings applies."""
 
     app: str
     databases: int
@@ -142,28 +152,32 @@ class AppInfo:
 
 @frozen
 class NodeInfo:
-    """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member.
-    ``version``: its release, or empty if unknown. ``unhealthy``: ``rqlited``, ``disk``,
-    ``raft-ports`` or ``gateway-port`` if it is up but cannot host replicas; ``hung-disk``,
-    ``slow-disk``, ``cut-off``, ``broken-link`` or ``unresponsive`` if it is degraded; or empty.
-    ``unhealthy_reason`` says the same in words."""
+    """One node of the cluster."""
 
     name: str
     peer: str
     zone: str
     me: bool
+    """Whether this is the node that responded to the request."""
     live: bool
     databases: int
+    """The number of databases of which the node is a member."""
     decommissioning: bool
     version: str
+    """The release that the node runs, or an empty string if that is unknown."""
     protocols: list[int]
     unhealthy: str
+    """What is wrong with the node, or an empty string. It is ``rqlited``, ``disk``, ``raft-ports``
+    or ``gateway-port`` if the node is up but cannot host replicas, and ``hung-disk``,
+    ``slow-disk``, ``cut-off``, ``broken-link`` or ``unresponsive`` if the node is degraded."""
     unhealthy_reason: str
+    """A human-readable explanation of ``unhealthy``."""
 
 
 @frozen
 class Finding:
-    """Something that is wrong. ``databases``: how many it affects."""
+    """One problem in the cluster's status. ``databases`` is the number of databases that it
+    affects."""
 
     severity: str
     kind: str
@@ -175,9 +189,11 @@ class Finding:
 
 @frozen
 class AuditEntry:
-    """A change, an access to data, or an attempt. ``key`` is the caller's key id, or ``"local"``.
-    ``outcome`` is ``"ok"``, ``"unknown"`` or a problem type. ``address`` is the IP address from
-    which the connection came. ``count`` is the number of equal events that the entry stands for."""
+    """One entry of the audit log: a change, an access to data, or an attempt at either.
+
+    ``key`` is the caller's key id, or ``"local"``. ``outcome`` is ``"ok"``, ``"unknown"`` or a
+    problem type. ``address`` is the IP address from which the connection came. ``count`` is the
+    number of equal events that the entry stands for."""
 
     time: float
     node: str
@@ -194,16 +210,18 @@ class AuditEntry:
 
 @frozen
 class AuditPage:
-    """Entries, newest first. ``missing`` names the nodes whose entries could not be read."""
+    """One page of the audit log, newest entry first. ``missing`` names the nodes whose entries
+    could not be read."""
 
-    entries: tuple[AuditEntry, ...] = field(converter=_each(AuditEntry))
+    entries: tuple[AuditEntry, ...] = field(converter=_tuple_converter(AuditEntry))
     missing: list[str]
     next_cursor: str | None
 
 
 @frozen
 class DatabaseLoad:
-    """The SQL requests to a database. ``seconds`` is their total time, waiting included."""
+    """Statistics of the SQL requests to one database. ``seconds`` is the total time of all these
+    requests, including the time that they waited."""
 
     app: str
     name: str
@@ -216,7 +234,8 @@ class DatabaseLoad:
 
 @frozen
 class StatementLoad(DatabaseLoad):
-    """The requests with one normalized ``statement``. ``id`` is also in the slow-query log."""
+    """Statistics of a database's requests with one normalized ``statement``, which is SQL without
+    its values. ``id`` identifies the same statement in the slow-query log."""
 
     id: str
     statement: str
@@ -224,7 +243,8 @@ class StatementLoad(DatabaseLoad):
 
 @frozen
 class OverShare:
-    """A database that has reached its share ``of`` these resources of a node in the last minute."""
+    """A database that has used up its fair share of a node's resources in the last minute, so that
+    its requests have waited or failed. ``of`` names those resources."""
 
     app: str
     name: str
@@ -233,18 +253,19 @@ class OverShare:
 
 @frozen
 class Top:
-    """Sums over all nodes, highest first. ``missing`` names the nodes that did not respond."""
+    """The databases and statements with the highest load, summed over all nodes, highest first.
+    ``missing`` names the nodes that did not respond."""
 
-    databases: tuple[DatabaseLoad, ...] = field(converter=_each(DatabaseLoad))
-    statements: tuple[StatementLoad, ...] = field(converter=_each(StatementLoad))
+    databases: tuple[DatabaseLoad, ...] = field(converter=_tuple_converter(DatabaseLoad))
+    statements: tuple[StatementLoad, ...] = field(converter=_tuple_converter(StatementLoad))
     missing: list[str]
-    over_share: tuple[OverShare, ...] = field(converter=_each(OverShare))
+    over_share: tuple[OverShare, ...] = field(converter=_tuple_converter(OverShare))
 
 
 @frozen
 class DroppedInfo:
-    """A dropped database. ``dropped``: Unix seconds. ``size``: bytes. ``complete``: most of its
-    members are up and have it, so it comes back with every write."""
+    """A dropped database. ``dropped`` is the time of the drop. ``complete`` is true if most of its
+    members are up and still have its files, so that an undrop brings back every write."""
 
     app: str
     name: str
@@ -256,7 +277,8 @@ class DroppedInfo:
 
 @frozen
 class Recovered:
-    """If ``recovered``, ``detail`` says which writes may be lost. Otherwise it says why not."""
+    """The result of recovering one database. If ``recovered`` is true, ``detail`` says which writes
+    may be lost. Otherwise ``detail`` says why the database was not recovered."""
 
     detail: str
     app: str
@@ -266,8 +288,9 @@ class Recovered:
 
 @frozen
 class Erased:
-    """``done``: no node has any of it, nor does the bucket. ``forks``: the databases that began
-    with its rows, and are not erased."""
+    """The result of erasing a dropped database. ``done`` is true once its data is gone from all
+    nodes and from the backup bucket. ``forks`` names the databases that were copied from it, which
+    are not erased."""
 
     detail: str
     done: bool
@@ -276,48 +299,54 @@ class Erased:
 
 @frozen
 class NodeBackup:
-    """One node's part in the backup; nothing is known of it unless it ``responds``. ``url`` is
-    empty if it has no bucket. ``lag_seconds``: None if unknown. ``tested_at``: Unix seconds of its
-    last restore test since it started, or None. ``skipped``: no test has failed, but one could not
-    be made."""
+    """The state of one node's backup."""
 
     name: str
     responds: bool
+    """Whether the node has responded. If not, the fields below say nothing about it."""
     url: str
+    """The URL of the node's backup bucket, or an empty string if it has none."""
     lag_seconds: float | None
+    """How many seconds the node's backup is behind, or None if that is unknown."""
     tested_at: float | None
+    """When the node last tested a restore from the backup, in Unix seconds, or None if it has not
+    done so since it started."""
     passed: bool
     skipped: bool
+    """Whether a restore test could not be run, while none has failed."""
 
 
 @frozen
 class Backup:
-    """``waived``: an operator has accepted that the cluster has no backup."""
+    """The state of the cluster's backup. ``waived`` is true if an operator has accepted that the
+    cluster has no backup."""
 
     waived: bool
-    nodes: tuple[NodeBackup, ...] = field(converter=_each(NodeBackup))
+    nodes: tuple[NodeBackup, ...] = field(converter=_tuple_converter(NodeBackup))
 
 
 @frozen
 class Rotation:
-    """The cluster secret was rotated ``number`` times. The nodes in ``lacking`` do not have the
-    current one yet, and ``awake`` databases still run with an older one. ``tokens_until``: when
-    older tokens end, or None if no end is pending. ``remaining``: what an older secret opens."""
+    """The progress of the last rotation of the cluster secret."""
 
     detail: str
     number: int
+    """How many times the secret has been rotated."""
     lacking: list[str]
+    """The nodes that do not have the current secret yet."""
     awake: int
+    """The number of awake databases that still run with an older secret."""
     tokens_until: int | None
+    """When the tokens that were signed with an older secret expire, in Unix seconds, or None if no
+    such expiry is pending."""
     remaining: list[str]
+    """Sentences that describe what somebody with an older secret can still access."""
 
 
 @frozen
 class Status:
-    """The cluster's ``problems``, worst first. ``name``, ``version`` and ``syncing`` are those of
-    the node that responded. ``protocol``: the protocol version in use. ``gateways``: each node's
-    URL by its peer id, which is None if the node does not respond, and empty if it has a
-    certificate of your own."""
+    """The state of the cluster, with its ``problems``, worst first. ``name``, ``version`` and
+    ``syncing`` describe the node that responded. ``protocol`` is the protocol version in use."""
 
     cluster: str
     name: str
@@ -325,16 +354,20 @@ class Status:
     protocol: int
     syncing: bool
     databases: int
-    peers: tuple[NodeInfo, ...] = field(converter=_each(NodeInfo))
-    problems: tuple[Finding, ...] = field(converter=_each(Finding))
+    peers: tuple[NodeInfo, ...] = field(converter=_tuple_converter(NodeInfo))
+    problems: tuple[Finding, ...] = field(converter=_tuple_converter(Finding))
     gateways: dict[str, str | None]
-    backup: Backup = field(converter=_one(Backup))
-    secret: Rotation = field(converter=_one(Rotation))
+    """Each node's gateway URL, by peer id. It is None if the node does not respond. It is empty if
+    the node uses a certificate that you supplied, because the node then does not know its public
+    host name."""
+    backup: Backup = field(converter=_converter(Backup))
+    secret: Rotation = field(converter=_converter(Rotation))
 
 
 @frozen
 class DatabaseError:
-    """What is wrong with one database."""
+    """The name of a database, and a description of its failed migration or of its schema drift.
+    This is a result, not an exception."""
 
     database: str
     error: str
@@ -342,46 +375,52 @@ class DatabaseError:
 
 @frozen
 class Rehearsal:
-    """What the migrations through ``number`` would do. Of the ``databases``, so many are
-    ``behind``, have ``adopted`` some from their tool's own table, have ``failed``, or have
-    ``drifted`` from what their migrations give. The lists name at most 100. ``new_database``: the
-    error on an empty one. ``sql_seconds``: the longest time that SQLite has taken, which
-    ``timeout_seconds`` limits. It is 0 from a gateway of 0.5."""
+    """The result of trying out migrations on all databases of a set, without changing any."""
 
     number: int
+    """The number of the last migration that was tried."""
     databases: int
     behind: int
+    """How many of the ``databases`` do not have all of the migrations yet."""
     adopted: int
+    """How many databases already have migrations that Torpor did not apply, according to their
+    migration tool's own table."""
     failed: int
-    failures: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    """On how many databases a migration fails. ``failures`` lists at most 100 of them."""
+    failures: tuple[DatabaseError, ...] = field(converter=_tuple_converter(DatabaseError))
     new_database: str
+    """The error that the migrations cause on an empty database, or an empty string."""
     drifted: int
-    drift: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    """How many databases have a schema that differs from the one that their migrations produce on
+    an empty database. ``drift`` lists at most 100 of them."""
+    drift: tuple[DatabaseError, ...] = field(converter=_tuple_converter(DatabaseError))
     slowest: str
     slowest_seconds: float
     slowest_bytes: int
     timeout_seconds: float
     seconds: float
     sql_seconds: float = 0.0
+    """The longest time that SQLite took to migrate one database, which must stay below
+    ``timeout_seconds``. A gateway of 0.5 does not report it, and it is then 0."""
 
 
-def _rehearsal(members: dict[str, Any] | None) -> Rehearsal | None:
-    return None if members is None else calls.made(Rehearsal, members)
+def _optional_rehearsal(members: dict[str, Any] | None) -> Rehearsal | None:
+    return None if members is None else calls.from_json(Rehearsal, members)
 
 
 @frozen
 class Pushed:
-    """The migrations through ``number`` are stored. The rollout has begun, unless ``rehearsal`` is
-    None: then there was nothing to do."""
+    """The result of pushing migrations. Those up to ``number`` are now stored, and their rollout
+    has begun. If ``rehearsal`` is None, there was nothing to do, and no rollout has begun."""
 
     detail: str
     number: int
-    rehearsal: Rehearsal | None = field(converter=_rehearsal)
+    rehearsal: Rehearsal | None = field(converter=_optional_rehearsal)
 
 
 @frozen
 class SchemaCount:
-    """So many ``databases`` have the migrations through ``number``."""
+    """The number of ``databases`` in a migration set whose last applied migration is ``number``."""
 
     number: int
     databases: int
@@ -389,10 +428,8 @@ class SchemaCount:
 
 @frozen
 class MigrationStatus:
-    """A migration set. ``migrations`` are numbered from ``first``, which a squash raises.
-    ``previous``: the schema before the last push. ``target``: the one that a database gets before
-    its next statement. ``current``: how many of the ``databases`` have all migrations. ``unknown``:
-    how many could not be read. ``failures`` names at most 100."""
+    """The state of a migration set, which has the migrations of all databases whose names match the
+    pattern ``match``."""
 
     app: str
     match: str
@@ -400,13 +437,19 @@ class MigrationStatus:
     wave: Literal["", "first", "ten", "awake", "rest"]
     migrations: list[str]
     first: int
+    """The number of the first of ``migrations``. It is 1 unless migrations were squashed."""
     previous: int
+    """The number of the set's last migration before the latest push."""
     target: int
+    """The number of the migration to which a database is brought before its next statement."""
     databases: int
     current: int
-    schemas: tuple[SchemaCount, ...] = field(converter=_each(SchemaCount))
+    """How many of the ``databases`` have all migrations."""
+    schemas: tuple[SchemaCount, ...] = field(converter=_tuple_converter(SchemaCount))
     unknown: int
-    failures: tuple[DatabaseError, ...] = field(converter=_each(DatabaseError))
+    """How many of the ``databases`` could not be read."""
+    failures: tuple[DatabaseError, ...] = field(converter=_tuple_converter(DatabaseError))
+    """The databases that have failed, with their errors. At most 100 are listed."""
     detail: str
 
 
@@ -419,13 +462,15 @@ class Page(Generic[T]):
 
 
 def get(path: str, kind: type[T], **arguments: object) -> Call[T]:
-    return calls.manage("GET", path, arguments, lambda body: calls.made(kind, orjson.loads(body)))
+    return calls.manage(
+        "GET", path, arguments, lambda body: calls.from_json(kind, orjson.loads(body))
+    )
 
 
 def page(path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
     def read(body: bytes) -> Page[T]:
         members = orjson.loads(body)
-        return Page(_each(kind)(members["items"]), members["next_cursor"])
+        return Page(_tuple_converter(kind)(members["items"]), members["next_cursor"])
 
     return calls.manage("GET", path, arguments, read)
 
@@ -442,47 +487,55 @@ def progress(**arguments: object) -> Call[str]:
 
 def erase(**arguments: object) -> Call[Erased]:
     return calls.manage(
-        "POST", "database/erase", arguments, lambda body: calls.made(Erased, orjson.loads(body))
+        "POST",
+        "database/erase",
+        arguments,
+        lambda body: calls.from_json(Erased, orjson.loads(body)),
     )
 
 
 def rotate(**arguments: object) -> Call[Rotation]:
     return calls.manage(
-        "POST", "secret/rotate", arguments, lambda body: calls.made(Rotation, orjson.loads(body))
+        "POST",
+        "secret/rotate",
+        arguments,
+        lambda body: calls.from_json(Rotation, orjson.loads(body)),
     )
 
 
 def recover(**arguments: object) -> Call[tuple[Recovered, ...]]:
     def read(body: bytes) -> tuple[Recovered, ...]:
-        return _each(Recovered)(orjson.loads(body)["items"])
+        return _tuple_converter(Recovered)(orjson.loads(body)["items"])
 
     return calls.manage("POST", "database/recover", arguments, read)
 
 
 def create_key(**arguments: object) -> Call[NewKey]:
     return calls.manage(
-        "POST", "key/create", arguments, lambda body: calls.made(NewKey, orjson.loads(body))
+        "POST", "key/create", arguments, lambda body: calls.from_json(NewKey, orjson.loads(body))
     )
 
 
 def migration_files(folder: Folder) -> dict[str, str]:
-    """Read a migration tool's folder, or one file, and return what the node needs of it by relative
-    paths. The node gets the names of all files, so that it can reject a folder that it would
-    understand only in part. Raises OSError, and ValueError for a file that is not UTF-8."""
+    """Read a migration tool's folder, or one file, and return the files' texts by relative path.
+
+    A file whose contents the node does not need has an empty text. Its name is still sent, so that
+    the node can reject a folder that it would understand only in part. Raises OSError, and
+    ValueError for a file that is not UTF-8."""
     path = Path(folder)
     root = path.parent
-    found = [path]
+    paths = [path]
     if path.is_dir():
         root = path
-        found = list[Path]()
+        paths = list[Path]()
         for directory, subfolders, names in os.walk(path, onerror=_raise, followlinks=True):
             subfolders[:] = [name for name in subfolders if not name.startswith((".", "__"))]
-            found += [Path(directory, name) for name in names if not name.startswith(".")]
+            paths += [Path(directory, name) for name in names if not name.startswith(".")]
     files: dict[str, str] = {}
-    for file in found:
+    for file in paths:
         try:
-            # Only SQL files and the journal are read. For any other file, only its presence
-            # matters.
+            # Only SQL files and drizzle-kit's journal are read. For any other file, the node needs
+            # only the name.
             has_text = file.suffix == ".sql" or file.name == "_journal.json"
             text = file.read_bytes().decode() if has_text else ""
         except UnicodeDecodeError:
@@ -497,14 +550,16 @@ def _raise(error: OSError) -> None:
 
 def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) -> Call[T]:
     arguments["files"] = migration_files(folder)
-    return calls.manage("POST", path, arguments, lambda body: calls.made(kind, orjson.loads(body)))
+    return calls.manage(
+        "POST", path, arguments, lambda body: calls.from_json(kind, orjson.loads(body))
+    )
 
 
 def set_limits(app: str, **limits: Limit) -> Call[str]:
     """Return the call that changes an application's limits. Raises ValueError for a limit of 0,
     because it could mean either no limit or that nothing is allowed."""
     if any(isinstance(limit, int) and limit < 1 for limit in limits.values()):
-        raise ValueError("a limit is at least 1, or 'none', or 'default'")
+        raise ValueError("a limit must be at least 1, or 'none', or 'default'")
     words: dict[Limit, int] = {"none": 0, "default": -1}
     return change("app/set", app=app, **{k: words.get(v, v) for k, v in limits.items()})
 

@@ -1,4 +1,4 @@
-"""Shows nodes by their names, in the output of the command and of a node."""
+"""Replaces peer ids with node names, in the output of the ``torpor`` command and of a node."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from collections.abc import Mapping
 from typing import Final
 
 _PEER: Final = re.compile(r"(?<![/\w])12D3KooW\w{44}(?![\w-])")
-"""Matches a peer id that stands alone. One inside an address is not replaced, since somebody may
-copy the address."""
+"""Matches a peer id that stands alone. A peer id inside a network address does not match, because
+somebody may need to copy that address unchanged."""
 
 
 def with_names(text: str, names: Mapping[str, str]) -> str:
-    """The text, with names in place of peer ids."""
-    return _PEER.sub(lambda found: names.get(found[0], found[0]), text)
+    """Return the text with each peer id replaced by its node's name from ``names``, if it has
+    one."""
+    return _PEER.sub(lambda match: names.get(match[0], match[0]), text)

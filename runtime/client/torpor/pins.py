@@ -18,15 +18,17 @@ TIMEOUT_S: Final = 20.0
 
 
 def hash_of(certificate: str) -> str:
-    """The hash of a certificate in PEM: 64 hex digits. Raises ValueError."""
+    """Return the SHA-256 of a PEM certificate's public key, as 64 hex digits. Raises ValueError if
+    the certificate is malformed."""
     key = x509.load_pem_x509_certificate(certificate.encode()).public_key()
     der = key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(der).hexdigest()
 
 
 def presented(host: str, port: int) -> str:
-    """The last certificate of a server's chain, in PEM. It is **not verified**: compare its hash,
-    and then connect again with it as the only authority. Raises OSError."""
+    """Connect to a server, and return the last certificate of its chain (its CA) in PEM. It is
+    **not verified**: compare its hash, and then connect again trusting only that CA. Raises
+    OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -34,14 +36,15 @@ def presented(host: str, port: int) -> str:
         socket.create_connection((host, port), TIMEOUT_S) as plain,
         context.wrap_socket(plain, server_hostname=host) as connection,
     ):
-        # Public only since Python 3.13. pip's truststore reads it in the same way.
+        # `get_unverified_chain` is public only since Python 3.13. pip's truststore reaches it
+        # through the same private attribute.
         inner: Any = getattr(connection, "_sslobj")  # noqa: B009
         return inner.get_unverified_chain()[-1].public_bytes()
 
 
 def rejection(host: str, port: int, authority: str) -> str:
-    """Why a client that trusts only ``authority`` (PEM; empty for the system's CAs) rejects this
-    server's certificate; empty if it does not. Raises OSError."""
+    """Connect to a server, and return why its certificate fails verification, or "" if it passes.
+    ``authority`` is the only CA to trust, in PEM, or "" for the system's CAs. Raises OSError."""
     context = ssl.create_default_context(cadata=authority or None)
     try:
         with socket.create_connection((host, port), TIMEOUT_S) as plain:

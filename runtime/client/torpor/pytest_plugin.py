@@ -25,12 +25,14 @@ if TYPE_CHECKING:
     from torpor import Client, Database
 
 _TTL: Final = "1d"
-"""A fork is dropped after this time even if its test run was killed."""
+"""The lifetime of a test's fork. The cluster drops the fork after this time, even if the test run
+was killed before it could clean up."""
 
 
 @dataclass(frozen=True)
 class Server:
-    """The cluster of the tests: the ``url`` of a gateway, and the admin ``key`` of ``app``."""
+    """The cluster against which the tests run: the ``url`` of a gateway, and an admin ``key`` of
+    the application ``app``."""
 
     url: str
     app: str
@@ -47,7 +49,8 @@ class TorporDatabase:
 
     @property
     def dsn(self) -> str:
-        """The address for :func:`torpor.dbapi.connect` and for SQLAlchemy. It has the key."""
+        """The database's address for :func:`torpor.dbapi.connect` and for SQLAlchemy. It contains
+        the API key."""
         server = self.server
         url = urlsplit(server.url)
         has_tls = url.scheme == "https"
@@ -57,18 +60,19 @@ class TorporDatabase:
 
     @property
     def url(self) -> str:
-        """The URL for libSQL's clients, whose token is ``server.key``."""
+        """The database's URL for libSQL's clients. Use ``server.key`` as their auth token."""
         return f"{self.server.url}/db/{self.name}/"
 
     @property
     def handle(self) -> Database:
-        """The database in Torpor's own client."""
+        """A :class:`torpor.Database` for this database, to use it with Torpor's own client."""
         return self.server.client.database(self.name)
 
 
 @pytest.fixture(scope="session")
 def torpor_server() -> Iterator[Server]:
-    """The cluster at TORPOR_TEST_URL, with TORPOR_TEST_KEY. Without those, a temporary node.
+    """The cluster at TORPOR_TEST_URL, with the key in TORPOR_TEST_KEY. If TORPOR_TEST_URL is not
+    set, a temporary node is started for the test session.
 
     TORPOR_URL is not used, because in a developer's shell it may lead to production."""
     from torpor import Client, managed
@@ -80,8 +84,8 @@ def torpor_server() -> Iterator[Server]:
 
 @pytest.fixture(scope="session")
 def torpor_template(torpor_server: Server) -> Iterator[TorporDatabase]:
-    """The database of which each test gets a fork. To migrate it, override this fixture by one that
-    requests it."""
+    """The database of which each test gets a fork. It starts empty. To give it a schema, override
+    this fixture with one of the same name that requests it and migrates it."""
     with _temporary(torpor_server) as template:
         template.handle.create()
         yield template
@@ -109,7 +113,8 @@ def _temporary(server: Server) -> Generator[TorporDatabase]:
 
 @contextmanager
 def _gateway() -> Generator[tuple[str, str]]:
-    """Yield the URL and the key of the tests' cluster."""
+    """Yield the gateway URL and the key of the tests' cluster. Unless TORPOR_TEST_URL names a
+    cluster, run a temporary node for the duration of the block."""
     if url := os.environ.get("TORPOR_TEST_URL"):
         if not (key := os.environ.get("TORPOR_TEST_KEY")):
             pytest.fail("TORPOR_TEST_URL is set, so set TORPOR_TEST_KEY too", pytrace=False)
@@ -123,8 +128,8 @@ def _gateway() -> Generator[tuple[str, str]]:
             assert process.stdout is not None
             if not (line := process.stdout.readline()):
                 pytest.fail(
-                    "`torpor up` has failed. Without the server, run its container, and set "
-                    "TORPOR_TEST_URL and TORPOR_TEST_KEY",
+                    "`torpor up` has failed. If the server is not installed, run its container, "
+                    "and set TORPOR_TEST_URL and TORPOR_TEST_KEY",
                     pytrace=False,
                 )
             facts = json.loads(line)

@@ -15,8 +15,9 @@ from typing import Final, TypeAlias
 NODE: Final = b"x-torpor-node"
 LEADER: Final = b"x-torpor-leader"
 RECHECK_S: Final = 30.0
-"""While no address is known for a leader, each gateway gets one statement in this many seconds, to
-see whether it is that node."""
+"""While the client does not know which address belongs to a database's leader, it tries each
+gateway with one statement per this many seconds, to learn whether that gateway is the leader's
+node."""
 DATABASES: Final = 10_000
 """The leaders of at most this many databases are remembered."""
 
@@ -25,8 +26,8 @@ Name: TypeAlias = tuple[str | None, str]
 
 
 class Routes:
-    """The leaders of databases, and the node behind each address. Threads and tasks share this
-    object, so each change is a single operation."""
+    """Remembers which node leads each database, and which node is behind each gateway address.
+    Threads and tasks share this object without a lock, so each update is a single operation."""
 
     def __init__(self) -> None:
         self._leaders: dict[Name, bytes] = {}
@@ -35,8 +36,9 @@ class Routes:
         """The time at which each gateway has last responded or failed."""
 
     def best(self, database: Name, peers: Sequence[str], now: float, *, search: bool) -> str | None:
-        """Return the first of ``peers`` that leads the database, or else with ``search`` one that
-        may do so. Returns None if there is no reason to prefer any."""
+        """Return the first of ``peers`` that is known to lead the database. If there is none and
+        ``search`` is true, return one that was not tried recently and so may be the leader.
+        Otherwise return None."""
         leader = self._leaders.get(database)
         if leader is None:
             return None
@@ -51,8 +53,8 @@ class Routes:
     def responded(
         self, database: Name, peer: str, headers: Mapping[bytes, bytes], now: float
     ) -> None:
-        """Learn from the response to a statement. Errors, and all responses of version 0.5, name
-        no node."""
+        """Record from a response's headers which node ``peer`` is, and which node leads the
+        database. Error responses, and all responses of version 0.5, lack these headers."""
         self._tried[peer] = now
         if node := headers.get(NODE):
             self._nodes[peer] = node

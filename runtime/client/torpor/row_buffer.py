@@ -15,12 +15,14 @@ from torpor.values import Row
 
 
 class RowBuffer:
-    """A queue of pages. The first is in memory, and later ones are in a temporary file."""
+    """A queue of the unread rows of a query, which arrive in pages. The first page is in memory,
+    and later pages are in a temporary file."""
 
     def __init__(self, first: Iterable[Row]) -> None:
         self.rows = deque(first)
         self.error: TorporError | None = None
-        """Why the rows after the buffered ones are missing."""
+        """The error that prevented fetching further rows, or None. The cursor raises it after the
+        buffered rows have been read."""
         self._file: IO[bytes] | None = None
         self._offsets: deque[int] = deque()
 

@@ -46,24 +46,30 @@ from torpor.values import Arguments, Row, Rows, Written
 T = TypeVar("T")
 
 Exchange: TypeAlias = Generator[Call[Any], Any, T]
-"""Yields calls, and receives the result of each. If a call fails or is interrupted, its exception
-is thrown into the generator. The exchanges of one session must not overlap."""
+"""A generator that yields requests to send, and receives the result of each. If a request fails or
+is interrupted, its exception is thrown into the generator. A session runs one exchange at a
+time."""
 Bound = tuple[Sql, Arguments]
 """A statement with its arguments."""
 
 TEMPORARY_LOST: Final = "temporary-objects-lost"
-"""The type of a problem that only this module reports."""
+"""The problem type for a session that has expired together with its temporary tables and other
+temporary objects. The client reports this itself, and no gateway sends it."""
 
 _GONE: Final = "transaction-gone"
 _HISTORY_STATEMENTS: Final = 1_000
 _HISTORY_CHARACTERS: Final = 1 << 20
 _HISTORY_ROWS: Final = 100_000
-"""A transaction that has read more than this is not verified after its session has expired."""
+"""Limits on the statements, characters of SQL and arguments, and rows that a transaction records of
+its reads. Beyond any of them, it cannot repeat its reads after its session expires, and so can no
+longer write after that."""
 
 
 @define
-class _Seen:
-    """A statement of a transaction that has not written, and what it has returned so far."""
+class _RecordedStatement:
+    """A statement that a transaction ran before any write, with a hash of the rows that it has
+    returned so far. If the session expires, the statement is repeated and the results are
+    compared."""
 
     sql: Sql
     args: Arguments
@@ -81,28 +87,36 @@ class _Seen:
 
 @define
 class _Transaction:
+    """The client's state of one transaction."""
+
     begin: str | None
     """The statement that opens the transaction, or None if a SAVEPOINT opens it."""
     implicit: bool = False
     """Whether Python's sqlite3 would be outside a transaction here, because there was no BEGIN,
     SAVEPOINT or DML."""
     open: bool = False
+    """Whether the transaction is open on the server."""
     wrote: bool = False
-    """Whether the transaction has written or taken the write lock. If so, it cannot be resumed."""
-    history: list[_Seen] = field(factory=list[_Seen])
+    """Whether the transaction has written or taken the write lock. If so, it cannot be reopened
+    after its session has expired."""
+    history: list[_RecordedStatement] = field(factory=list[_RecordedStatement])
     characters: int = 0
     rows: int = 0
     verifiable: bool = True
-    """Whether ``history`` has all reads. If not, it has only the savepoints."""
+    """Whether ``history`` has all reads of the transaction, so that they can be repeated and
+    compared. If not, ``history`` has only the savepoint statements."""
     stale: bool = False
-    """Whether the transaction was resumed although its earlier reads may no longer be true."""
+    """Whether the transaction was reopened after its session had expired, without confirming that
+    its earlier reads are still true. A stale transaction can read, but not write."""
     aborted: Problem | None = None
+    """Why the transaction was aborted, or None if it was not."""
     in_doubt: Call[SessionStep] | None = None
+    """The request that commits the transaction, if it was sent and its outcome is unknown."""
 
     def remember(self, sql: Sql, args: Arguments, step: SessionStep) -> None:
         if self.wrote or (sql.kind is Kind.READ and not self.verifiable):
             return
-        self.history.append(_Seen(sql, args, step.error and step.error.detail))
+        self.history.append(_RecordedStatement(sql, args, step.error and step.error.detail))
         self.characters += len(sql.text) + len(repr(args))
         if sql.kind is Kind.READ:
             self.remember_page(step)
@@ -146,7 +160,8 @@ class Session:
         self._must_exist = must_exist or not create
         self._create = create
         self._setup: list[str] = []
-        """Pragmas that travel with the next step."""
+        """PRAGMA statements that have not been sent yet. They are put before the next request's
+        statements."""
         self.state: dict[str, Any] = {}
         """Pragmas and counters of the connection, as the server last reported them."""
         self._token: str | None = None
@@ -166,8 +181,8 @@ class Session:
     def execute(
         self, sql: Sql, args: Arguments, begin: Sql | None
     ) -> Exchange[tuple[Rows | Written, RowBuffer]]:
-        """Run one statement. If no transaction is open, ``begin`` is the statement that begins
-        one."""
+        """Run one statement, and return its result and a buffer of its rows. If no transaction is
+        open, ``begin`` is the BEGIN to send first, or None to run without a transaction."""
         if self._transaction is not None and sql.kind in (Kind.COMMIT, Kind.ROLLBACK):
             yield from (self.commit if sql.kind is Kind.COMMIT else self.rollback)()
             return Written(0), RowBuffer(())
@@ -189,8 +204,8 @@ class Session:
         return step.results[-1], buffer
 
     def execute_batch(self, batch: Sequence[Bound], begin: Sql | None) -> Exchange[int]:
-        """Run statements that are not transaction control, up to the first that fails. Returns
-        the number of affected rows."""
+        """Run statements in one request, stop at the first that fails, and return the number of
+        changed rows. The batch must not contain transaction control, such as BEGIN or COMMIT."""
         yield from self._prepare(batch[0][0], begin)
         results = (yield from self._run(batch, None)).results[-len(batch) :]
         return sum(result.rows_affected for result in results if isinstance(result, Written))
@@ -202,7 +217,7 @@ class Session:
 
     def _prepare(self, sql: Sql, begin: Sql | None) -> Exchange[None]:
         yield from self.drain()
-        self._check()
+        self._raise_if_unusable()
         transaction = self._transaction
         if transaction is None:
             if begin is not None and sql.begins_implicitly:
@@ -211,19 +226,20 @@ class Session:
         elif sql.kind in (Kind.SAVEPOINT, Kind.DML):
             transaction.implicit = False
         elif transaction.implicit and sql.needs_autocommit and not transaction.wrote:
-            # A program that was written for sqlite3 expects no transaction after a read.
+            # This statement cannot run in a transaction. Python's sqlite3 would have none open
+            # after mere reads, so end ours, as a program written for sqlite3 expects.
             yield from self.commit()
 
-    def _check(self) -> None:
+    def _raise_if_unusable(self) -> None:
         transaction = self._transaction
         if transaction is not None and transaction.in_doubt is not None:
-            raise _in_doubt("call commit() again to learn it")
+            raise _in_doubt_error("call commit() again to learn the outcome")
         if transaction is not None and transaction.aborted is not None:
             detail = f"{transaction.aborted.detail}; call rollback(), and run it again"
             raise Conflict(Problem(_GONE, f"the transaction was aborted: {detail}"))
 
     def _begin(self, sql: Sql) -> Exchange[None]:
-        # A deferred BEGIN takes no lock, so it can travel with the next statement.
+        # A deferred BEGIN takes no lock, so it can be sent together with the next statement.
         if sql.deferred:
             self._transaction = _Transaction(sql.text)
             return
@@ -245,7 +261,8 @@ class Session:
             transaction = self._transaction
             if token is None or not _is_gone(error) or (transaction and transaction.aborted):
                 raise
-            # The session has expired, but it held nothing that is lost, so try again.
+            # The server's session has expired, but no uncommitted write was lost with it, so try
+            # again in a new session.
             step = yield from self._attempt(batch, fetch)
         if step.error is not None:
             raise error_of(step.error)
@@ -272,7 +289,8 @@ class Session:
         opening = [] if transaction.open or transaction.begin is None else [transaction.begin]
         sql, args = batch[-1]
         commits = transaction.begin is None and sql.verb == "RELEASE"
-        # Ignoring a PRAGMA foreign_keys = OFF that works in sqlite3 would lose child rows.
+        # SQLite ignores PRAGMA foreign_keys in a transaction. If sqlite3 would have none open here,
+        # the server must apply it. Otherwise a cascade that was switched off could delete rows.
         implicit = transaction.implicit and sql.pragma == "FOREIGN_KEYS"
         call = self._call([*opening, *queries], commits=commits, fetch=fetch, implicit=implicit)
         harmless = transaction.open and all(sql.kind is Kind.READ for sql, _ in batch)
@@ -290,7 +308,8 @@ class Session:
         return step
 
     def _observe(self, transaction: _Transaction, step: SessionStep) -> None:
-        """Follow the server's state of a transaction that was open during this step."""
+        """Update the client's state of the transaction from the server's response to a step, which
+        shows whether the transaction is still open, has ended, or was aborted."""
         transaction.open = step.in_transaction
         if step.in_transaction:
             return
@@ -301,7 +320,8 @@ class Session:
             transaction.aborted = step.error
 
     def _resume(self, transaction: _Transaction) -> Exchange[None]:
-        """Open a transaction again, with its savepoints, and compare its reads."""
+        """Reopen a transaction whose session has expired, and repeat its savepoints and reads. Mark
+        it as stale unless all reads return the same results as before."""
         assert transaction.begin is not None
         try:
             opened = yield from self._send(self._call([transaction.begin]))
@@ -309,7 +329,7 @@ class Session:
                 raise error_of(opened.error)
             for seen in list(transaction.history):
                 if transaction.verifiable or seen.sql.kind is not Kind.READ:
-                    if not (yield from self._repeats(seen)):
+                    if not (yield from self._gives_same_result(seen)):
                         transaction.forget_reads()
         except BaseException:
             self._token = None
@@ -317,8 +337,8 @@ class Session:
         transaction.open = True
         transaction.stale = not transaction.verifiable
 
-    def _repeats(self, seen: _Seen) -> Exchange[bool]:
-        again = _Seen(seen.sql, seen.args)
+    def _gives_same_result(self, seen: _RecordedStatement) -> Exchange[bool]:
+        again = _RecordedStatement(seen.sql, seen.args)
         step = yield from self._send(self._call([(seen.sql.text, seen.args)], fetch=calls.PAGE))
         while True:
             if step.error is not None and not step.in_transaction:
@@ -332,13 +352,14 @@ class Session:
     # The open cursor.
 
     def fetch(self, buffer: RowBuffer) -> Exchange[bool]:
-        """Append the next page to the buffer, or store the error that prevents this. Returns False
-        if no page is left, or if the request has failed."""
+        """Append the next page of the open cursor's rows to ``buffer``, or store in ``buffer`` the
+        error that prevents this. Returns False if no page is left, or if the request has failed."""
         if self._cursor is None or self._cursor() is not buffer:
             return False
         self._cursor = None
         transaction = self._transaction
-        # This error remains if the request is interrupted, so that the rows do not seem complete.
+        # Set an error in advance. It remains if the request is interrupted, so that the reader does
+        # not mistake the buffered rows for the complete result.
         buffer.error = TorporError(Problem("broken", "the query was interrupted: run it again"))
         try:
             step = yield from self._send(self._call([], fetch=calls.PAGE))
@@ -358,15 +379,16 @@ class Session:
         return True
 
     def drain(self) -> Exchange[None]:
-        """Buffer the rest of the open cursor, because the next statement closes it."""
+        """Fetch all remaining rows of the server's open cursor into its buffer. This must precede
+        the next statement, which closes that cursor."""
         buffer = self._cursor and self._cursor()
         while buffer is not None and (yield from self.fetch(buffer)):
             pass
         self._cursor = None
 
     def discard(self, buffer: RowBuffer) -> Exchange[None]:
-        """Discard the rows of a cursor that nobody will read. End the session if it holds nothing
-        else."""
+        """Stop fetching rows for ``buffer``, which nobody will read. Also end the server's session,
+        unless it has a transaction or temporary objects."""
         if self._cursor is not None and self._cursor() is buffer:
             self._cursor = None
             if self._transaction is None and not self._has_temporary:
@@ -382,9 +404,10 @@ class Session:
             return
         yield from self.drain()
         if transaction.in_doubt is None:
-            self._check()
+            self._raise_if_unusable()
             if not (transaction.open and transaction.wrote):
-                # For a transaction that has only read, a rollback is the same, and cannot fail.
+                # If the transaction has only read, a rollback has the same effect as a commit, and
+                # cannot fail.
                 yield from self.rollback()
                 return
         call = transaction.in_doubt or self._call(["COMMIT"], commits=True)
@@ -394,7 +417,8 @@ class Session:
             raise error_of(step.error)
 
     def rollback(self) -> Exchange[None]:
-        """End the transaction. Raises only if its commit is in doubt."""
+        """Roll back the transaction, if there is one. Raises :class:`MayHaveCommitted` if an
+        earlier commit of it has an unknown outcome, and no other :class:`TorporError`."""
         transaction = self._transaction
         if transaction is None:
             return
@@ -402,14 +426,15 @@ class Session:
         self._transaction = None
         if transaction.in_doubt is not None:
             yield from self._release()
-            raise _in_doubt("a rollback cannot undo it, so check the data")
+            raise _in_doubt_error("a rollback cannot undo that commit, so check the data")
         if self._token is not None and (transaction.open or transaction.aborted):
             ended = False
             try:
                 with contextlib.suppress(TorporError):
                     ended = not (yield from self._send(self._call(["ROLLBACK"]))).in_transaction
             finally:
-                # Without its token the transaction can never commit, and it expires on the server.
+                # If the rollback has failed, forget the session's token. The transaction can then
+                # never commit, and it expires on the server.
                 if not ended:
                     self._token = None
 
@@ -458,7 +483,8 @@ class Session:
     ) -> Exchange[SessionStep]:
         """Send a step of a transaction. ``harmless`` means that the transaction can continue even
         if it is unknown whether the step has run."""
-        had_doubt, transaction.in_doubt = transaction.in_doubt is not None, None
+        had_doubt = transaction.in_doubt is not None
+        transaction.in_doubt = None
         try:
             return (yield from self._send(call))
         except BaseException as error:
@@ -504,8 +530,8 @@ class TransactionSession(Session):
     """The session of ``Database.begin``, in which no statement runs outside a transaction.
 
     A transaction ends only by :meth:`commit` or :meth:`rollback`. If anything else ends it, it is
-    aborted. It is never resumed, so all its reads see one snapshot. ``immediate``: it takes the
-    write lock before its first statement."""
+    aborted. It is never reopened after its session has expired, so all its reads see one snapshot.
+    With ``immediate``, it takes the write lock before its first statement."""
 
     def __init__(self, database: str, *, consistency: Consistency | None, immediate: bool) -> None:
         super().__init__(database, consistency=consistency, must_exist=True)
@@ -513,8 +539,8 @@ class TransactionSession(Session):
 
     def run(self, statements: Iterable[Statement]) -> Exchange[tuple[Rows | Written, ...]]:
         """Run statements up to the first that fails, and return the result of each."""
-        batch = [_within_transaction(statement) for statement in statements]
-        self._check()
+        batch = [_bind_for_transaction(statement) for statement in statements]
+        self._raise_if_unusable()
         if not batch:
             return ()
         self._transaction = self._transaction or _Transaction(self._opening)
@@ -527,7 +553,8 @@ class TransactionSession(Session):
         try:
             yield from super().commit()
         except MayHaveCommitted:
-            # The first try may have spent its whole timeout on a leader that has failed.
+            # Repeat the commit to learn its outcome, because the first try may have spent its whole
+            # timeout on a leader that has failed.
             yield from super().commit()
 
     def _observe(self, transaction: _Transaction, step: SessionStep) -> None:
@@ -540,13 +567,14 @@ class TransactionSession(Session):
     def _call(
         self, queries: Sequence[Statement], *, commits: bool = False, **options: Any
     ) -> Call[SessionStep]:
-        # The commit closes the session, so that neither a failed commit nor a temporary table keeps
-        # it. PRAGMA foreign_keys takes effect, because no statement can come before the BEGIN.
+        # With `close`, the commit ends the server's session, which a failed commit or a temporary
+        # table would otherwise keep open. With `implicit`, PRAGMA foreign_keys takes effect inside
+        # the transaction. That is needed because the caller cannot run it before the BEGIN.
         options |= {"implicit": True} | ({"close": True} if commits else {})
         return super()._call(queries, commits=commits, **options)
 
 
-def _within_transaction(statement: Statement) -> Bound:
+def _bind_for_transaction(statement: Statement) -> Bound:
     """Prepare a statement for a :class:`TransactionSession`. Raises :class:`SQLRefused` if its text
     would begin or end a transaction. The statement counts as a write even if it only reads, so that
     the transaction is never resumed."""
@@ -559,10 +587,11 @@ def _within_transaction(statement: Statement) -> Bound:
 
 
 def _is_gone(error: TorporError) -> bool:
-    """Whether the session has ended, and the step has certainly not committed."""
+    """Whether the error says that the server's session has ended, and that the request has
+    certainly not committed."""
     return error.type == _GONE and not error.may_have_committed
 
 
-def _in_doubt(advice: str) -> MayHaveCommitted:
+def _in_doubt_error(advice: str) -> MayHaveCommitted:
     detail = f"the outcome of the last commit is unknown: {advice}"
     return MayHaveCommitted(Problem("may-have-committed", detail, may_have_committed=True))

@@ -28,17 +28,20 @@ class Cluster:
     transport: Transport
 
 
-# Threads agree on one entry through `setdefault`. A lock could be held at the time of a fork.
+# Entries are added with `setdefault`, so that racing threads get the same one. No lock is used,
+# because a lock that is held during a fork would never be released in the child.
 _clusters: Final[dict[tuple[object, ...], Cluster]] = {}
 _contexts: Final[dict[str, ssl.SSLContext]] = {}
 
 
 def cluster_of(peers: Sequence[str], tls: ssl.SSLContext | None) -> Cluster:
-    """Return this process's state for these gateways. Raises ValueError for a malformed address."""
+    """Return the gateway order, TLS context and transport that all of this process's connections to
+    these gateways share. Raises ValueError for a malformed address."""
     identity = (*peers, tls)
     if identity not in _clusters:
         tls = tls or default_tls(peers)
-        # With a limit on sockets, writers that wait for a lock could block its holder's commit.
+        # The number of sockets is unlimited. Otherwise writers that wait for a database's write
+        # lock could occupy all sockets, and the lock's holder could not send its commit.
         transport = Transport(tls, connections=sys.maxsize)
         _clusters.setdefault(identity, Cluster(Gateways(peers), tls, transport))
         atexit.register(transport.close)
@@ -46,8 +49,9 @@ def cluster_of(peers: Sequence[str], tls: ssl.SSLContext | None) -> Cluster:
 
 
 def trusting(ca: str | None) -> dict[str, ssl.SSLContext]:
-    """Return the arguments with which a client trusts only the CA in this file, or none if there
-    is no file. The file is read once. Raises ValueError if that fails."""
+    """Return the keyword arguments that make a client trust only the CA in the file ``ca``, or an
+    empty dict if no file is given. Each file is read once. Raises ValueError if it cannot be
+    read."""
     if not ca:
         return {}
     if ca not in _contexts:
@@ -59,7 +63,8 @@ def trusting(ca: str | None) -> dict[str, ssl.SSLContext]:
 
 
 class SharedClient(Client):
-    """A client that has only its application, key and timeout to itself."""
+    """A client that shares its sockets and its knowledge of the gateways with the process's other
+    clients of the same gateways. Only its application, key and timeout are its own."""
 
     def __init__(
         self,
@@ -76,4 +81,4 @@ class SharedClient(Client):
         self._transport = cluster.transport
 
     def disconnect(self) -> None:
-        """Leave the sockets open for the next connection."""
+        """Do nothing, because other connections of this process share the sockets."""

@@ -17,18 +17,21 @@ from typing import Any, Final
 from torpor.calls import Call
 
 SILENT_S: Final = 4
-"""Seconds after which a machine counts as silent, if it accepts no connection or acknowledges no
-packet. A slow statement is not affected, because its machine acknowledges keepalive probes."""
+"""A gateway's machine is taken to be down if it accepts no connection, or acknowledges no packet,
+for this many seconds. A slow statement is not affected, because its machine acknowledges keepalive
+probes."""
 KEPT_S: Final = 3.0
-"""Seconds for which an idle connection is reused. A gateway worker that is being replaced closes
-idle connections after five seconds. The client gives them up earlier, so that this never happens
-just when a write is sent."""
+"""Seconds for which an idle connection may be reused. A gateway worker that is being replaced
+closes idle connections after five seconds. The client discards them earlier, so that a connection
+is never closed just as a write is sent on it."""
 _SMALL_BYTES: Final = 32 * 1024
-"""A body of this size fits into the receive buffer of a gateway that is not reading."""
+"""The largest request body that counts as small. Such a body fits into the socket's receive buffer
+even if the gateway is not reading."""
 
 
 def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
-    """Load the system's certificates. That takes 50 ms, so it is done only if TLS is used."""
+    """Return a TLS context with the system's certificates, or None if no address in ``peers`` uses
+    https. Loading the certificates takes 50 ms, so it is avoided if possible."""
     uses_tls = any(peer.lower().startswith("https://") for peer in peers)
     return ssl.create_default_context() if uses_tls else None
 
@@ -48,7 +51,8 @@ def configure(sock: socket.socket, *, large: bool) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     options = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": SILENT_S - 1}
     if not large:
-        # TCP sends no keepalive probes while a part of the request is unacknowledged.
+        # TCP sends no keepalive probes while a part of the request is unacknowledged, so that case
+        # needs its own timeout.
         options["TCP_USER_TIMEOUT"] = SILENT_S * 1000
     for name, value in options.items():
         if hasattr(socket, name):  # Only Linux has all of them.
@@ -58,7 +62,9 @@ def configure(sock: socket.socket, *, large: bool) -> None:
 def poll(sock: socket.socket, seconds: float, *, writing: bool) -> bool:
     """Return whether a socket becomes readable, or writable, within this time. A socket that has
     failed or ended counts as both."""
-    if not hasattr(select, "poll"):  # Windows lacks it. Elsewhere, `select` fails at 1,024 files.
+    # Use `select` only on Windows, which lacks `poll`. Elsewhere, `select` fails for file
+    # descriptors of 1,024 and above.
+    if not hasattr(select, "poll"):
         readers, writers = ([], [sock]) if writing else ([sock], [])
         return any(select.select(readers, writers, [sock], seconds))
     poller = select.poll()
@@ -67,12 +73,13 @@ def poll(sock: socket.socket, seconds: float, *, writing: bool) -> bool:
 
 
 class IdleSockets:
-    """The connections that wait for their next request. Threads share this object, so each change
-    is a single operation."""
+    """The pool of idle connections to gateways. Threads share this object without a lock, so each
+    update is a single operation."""
 
     def __init__(self) -> None:
         self._by_peer: dict[str, list[tuple[socket.socket, float]]] = {}
-        """The sockets of each gateway with the times of their last use, the newest last."""
+        """The idle sockets of each gateway, each with the time of its last use. The most recently
+        used socket comes last."""
         self._closed = False
 
     def take(self, peer: str) -> socket.socket | None:

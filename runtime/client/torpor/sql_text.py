@@ -23,12 +23,12 @@ _SEMICOLON: Final = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
 _QUERIES: Final = frozenset({"SELECT", "VALUES", "EXPLAIN"})
 _DML: Final = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
 _DEFERRED: Final = ("", "DEFERRED", "TRANSACTION", "DEFERRED TRANSACTION")
-_INSPECTING: Final = ("_INFO", "_XINFO", "_LIST", "_CHECK")
-"""A pragma whose name ends like this only reads, even with an argument."""
+_READ_ONLY_PRAGMA_SUFFIXES: Final = ("_INFO", "_XINFO", "_LIST", "_CHECK")
+"""A pragma whose name has one of these suffixes only reads, even if it has an argument."""
 _OUTSIDE_TRANSACTIONS: Final = frozenset({"FOREIGN_KEYS", "JOURNAL_MODE", "SYNCHRONOUS"})
 """SQLite changes these settings only while no transaction is open."""
-_STORED: Final = frozenset({"USER_VERSION", "APPLICATION_ID"})
-"""The values of these pragmas are stored in the database."""
+_STORED_PRAGMAS: Final = frozenset({"USER_VERSION", "APPLICATION_ID"})
+"""The pragmas whose values are stored in the database file, so that setting one is a real write."""
 
 
 class Kind(Enum):
@@ -36,7 +36,7 @@ class Kind(Enum):
     DML = auto()
     """INSERT, UPDATE, DELETE or REPLACE."""
     WRITE = auto()
-    """Anything else that may write: a definition, a pragma with a value, VACUUM."""
+    """Any other statement that may write, such as CREATE, VACUUM, or a pragma that sets a value."""
     BEGIN = auto()
     COMMIT = auto()
     ROLLBACK = auto()
@@ -46,7 +46,7 @@ class Kind(Enum):
 
 @frozen
 class Sql:
-    """One statement."""
+    """One SQL statement, with its classification."""
 
     text: str
     kind: Kind
@@ -69,7 +69,9 @@ class Sql:
     @property
     def sets_connection(self) -> bool:
         """Whether the statement is a pragma that changes a setting, and not the database."""
-        return self.kind is Kind.WRITE and self.verb == "PRAGMA" and self.pragma not in _STORED
+        return (
+            self.kind is Kind.WRITE and self.verb == "PRAGMA" and self.pragma not in _STORED_PRAGMAS
+        )
 
     @property
     def needs_autocommit(self) -> bool:
@@ -84,20 +86,22 @@ def quoted(name: str) -> str:
 
 
 def tokenize(text: str) -> Iterator[str]:
-    """The words, quoted texts and single signs of SQL, in upper case and without comments."""
-    return (found[1].upper() for found in _TOKEN.finditer(text) if found[1])
+    """Yield the tokens of SQL text in upper case: words, quoted strings and names, and single
+    punctuation characters. Comments and semicolons are skipped."""
+    return (match[1].upper() for match in _TOKEN.finditer(text) if match[1])
 
 
 def split(text: str) -> Iterator[Sql]:
-    """The statements of a text, without empty ones. Raises ValueError for a NUL character."""
+    """Yield each non-empty statement of SQL text, with its classification. Raises ValueError if the
+    text contains a NUL character."""
     if "\0" in text:
         raise ValueError("the query contains a null character")
     start = 0
-    for found in _SEMICOLON.finditer(text) if ";" in text else ():
+    for match in _SEMICOLON.finditer(text) if ";" in text else ():
         # The body of a trigger has semicolons too, and SQLite knows where it ends.
-        if found[1] and sqlite3.complete_statement(part := text[start : found.end()]):
+        if match[1] and sqlite3.complete_statement(part := text[start : match.end()]):
             yield from _classified(part)
-            start = found.end()
+            start = match.end()
     yield from _classified(text[start:])
 
 
@@ -121,7 +125,7 @@ def _classified(text: str) -> Iterator[Sql]:
             words = list(islice(tokens, 4))
             name, *value = (words[2:] if words[1:2] == ["."] else words) or [""]
             name = name.strip("\"'`[]")
-            reads = not value or name.endswith(_INSPECTING)
+            reads = not value or name.endswith(_READ_ONLY_PRAGMA_SUFFIXES)
             yield Sql(text, Kind.READ if reads else Kind.WRITE, verb, pragma=name)
         case _:
             kind = Kind.READ if verb in _QUERIES else Kind.DML if verb in _DML else Kind.WRITE
@@ -129,7 +133,8 @@ def _classified(text: str) -> Iterator[Sql]:
 
 
 def _main_verb(tokens: Iterator[str]) -> str:
-    """The verb that follows the common table expressions."""
+    """Skip the common table expressions after a WITH, and return the verb of the main statement, or
+    "WITH" if there is none."""
     depth = 0
     previous = ""
     for token in tokens:

@@ -19,7 +19,7 @@ class Pages:
         self, database: str, sql: str, args: Arguments, consistency: Consistency | None, size: int
     ) -> None:
         if [statement.kind for statement in split(sql)] != [Kind.READ]:
-            raise ValueError("a stream is for one statement that only reads")
+            raise ValueError("stream() needs exactly one statement that only reads")
         self.columns: tuple[str, ...] = ()
         self.types: tuple[str, ...] = ()
         self.rows: deque[Row] = deque()
@@ -33,8 +33,8 @@ class Pages:
         self._closed = False
 
     def request(self) -> Call[SessionStep] | None:
-        """The call for the next page, or None after the last one. Until :meth:`receive`, it is the
-        same call, so no page is skipped after a failure."""
+        """Return the call that fetches the next page, or None after the last page. The call stays
+        the same until :meth:`receive` gets its response, so no page is skipped after a failure."""
         last = self._last
         if last is not None and last.error is not None:
             raise error_of(last.error)
@@ -43,8 +43,8 @@ class Pages:
         return self._call([self._query] if last is None else [], close=False)
 
     def receive(self, step: SessionStep) -> None:
-        """Take the response to :meth:`request`. Raises :class:`~torpor.errors.TorporError` if the
-        query has failed."""
+        """Add the page in the response to :attr:`rows`. Raises :class:`~torpor.errors.TorporError`
+        if the query has failed."""
         if self._last is None and step.results and isinstance(first := step.results[0], Rows):
             self.columns = first.columns
             self.types = first.types
@@ -55,8 +55,10 @@ class Pages:
         self.rows.extend(step.rows)
 
     def close(self) -> Call[SessionStep] | None:
-        """The call that frees the server's cursor, if there is one."""
-        was_closed, self._closed = self._closed, True
+        """Discard the unread rows. Return the call that frees the server's cursor, or None if no
+        cursor is open."""
+        was_closed = self._closed
+        self._closed = True
         self.rows.clear()
         if was_closed or self._last is None or self._last.session is None:
             return None

@@ -1,4 +1,4 @@
-"""A SQLite file as the body of a request, which is read piece by piece for each try."""
+"""Sends a SQLite file as the body of a request. Each try reads the file anew, piece by piece."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Progress: TypeAlias = Callable[[int], object]
 that piece."""
 
 IMPORT_S: Final = 3600.0
-"""The default timeout of an import."""
+"""The default timeout of an import, in seconds."""
 _PIECE: Final = 1 << 18
 
 
@@ -28,14 +28,15 @@ class Upload:
 
     @classmethod
     def of(cls, path: str | os.PathLike[str], progress: Progress | None) -> Upload:
-        """Describe the file at this path. Raises OSError, and ValueError if part of the database is
-        in a log beside the file."""
+        """Describe the file at this path for an upload. Raises OSError if it is not accessible, and
+        ValueError if it has a non-empty ``-wal`` or ``-journal`` file, which the upload would
+        miss."""
         file = Path(path).resolve()
         for log in (Path(f"{file}-wal"), Path(f"{file}-journal")):
             if log.exists() and log.stat().st_size:
                 raise ValueError(f"{log} is not empty: close the database, or use torpor import")
-        found = file.stat()
-        return cls(file, found.st_size, found.st_mtime_ns, progress)
+        status = file.stat()
+        return cls(file, status.st_size, status.st_mtime_ns, progress)
 
     def pieces(self) -> Generator[bytes]:
         """Yield the file's contents in pieces. Raises ValueError before the last piece if the file

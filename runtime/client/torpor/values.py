@@ -17,16 +17,16 @@ import orjson
 from attrs import field, frozen
 
 Value: TypeAlias = int | float | str | bytes | None
-"""A value in a row, or an argument."""
+"""A value that SQLite can store, as it appears in a result row or as an argument of a statement."""
 Row: TypeAlias = tuple[Value, ...]
 Arguments: TypeAlias = Sequence[Any] | Mapping[str, Any] | None
-"""A sequence for ``?``, or a mapping for ``:name``. Besides the types of :data:`Value`, bool,
-bytearray and memoryview are allowed."""
+"""The arguments of a statement: a sequence for ``?``, or a mapping for ``:name``. Besides the types
+of :data:`Value`, bool, bytearray and memoryview are allowed."""
 
 _BLOB: Final = "base64"
 _REAL: Final = "real"
-_LEAST = -(1 << 63)
-_MOST = (1 << 63) - 1
+_MIN_INTEGER = -(1 << 63)
+_MAX_INTEGER = (1 << 63) - 1
 
 
 @frozen
@@ -39,7 +39,7 @@ class Rows:
     """The declared type of each column, or "" for a column that has none."""
     rows: tuple[Row, ...]
     asleep: bool = False
-    """Whether the database was hibernating, and answered with its newest rows."""
+    """Whether the rows were read from a hibernating database. They are up to date all the same."""
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -51,8 +51,8 @@ class Rows:
         return self.rows[index]
 
     def dicts(self) -> list[dict[str, Value]]:
-        """Each row as a dict with the names of the columns. When several columns have the same
-        name, the last one counts."""
+        """Return each row as a dict from column names to values. If several columns have the same
+        name, the dict has the value of the last one."""
         return [dict(zip(self.columns, row, strict=True)) for row in self.rows]
 
     def first(self) -> dict[str, Value] | None:
@@ -72,7 +72,7 @@ class Written:
     last_insert_id: int = 0
     """The rowid of the last inserted row. It is 0 unless an INSERT has inserted a row."""
     returned: Rows | None = None
-    """The rows of RETURNING."""
+    """The rows of the statement's RETURNING clause, or None if it has no such clause."""
     repeated: bool = False
     """Whether the write had already run with this idempotency key, so that it was not run again."""
 
@@ -96,7 +96,7 @@ class Token:
 
 @frozen
 class Info:
-    """What the directory knows of a database."""
+    """A database's id, and whether it is hibernating."""
 
     id: str
     """The database's id, which differs from that of every earlier or later database of the same
@@ -110,7 +110,7 @@ class DatabaseRows:
 
     database: str
     rows: Rows | None
-    """Its rows, from one snapshot, or None if the query has failed there."""
+    """The rows from one snapshot of this database, or None if the query has failed on it."""
     error: str | None = None
     collations: tuple[str, ...] = ()
     """The declared collation of each column, in lower case. An expression has ``binary``."""
@@ -118,7 +118,8 @@ class DatabaseRows:
 
 @frozen
 class RowsPage:
-    """Some results of a query across databases, of ``total`` that are left with them."""
+    """One page of the results of a query across databases. ``total`` counts the matching databases
+    on this page and on all later pages."""
 
     items: tuple[DatabaseRows, ...]
     total: int
@@ -127,16 +128,17 @@ class RowsPage:
 
 @frozen
 class HistoryWrite:
-    """One request of an entry, or one transaction of a session."""
+    """One write in an entry of a database's history: a single request, or one transaction of a
+    session. ``request`` is the request's id, and ``key`` the id of the API key that sent it."""
 
     request: str
     key: str
     statements: list[str]
     tables: dict[str, dict[str, int]] | None
-    """How many rows it has ``inserted``, ``updated`` and ``deleted`` in each table, also by
-    triggers and foreign keys. None if they were not counted, as for a restore."""
+    """For each table, how many rows the write has ``inserted``, ``updated`` and ``deleted``,
+    including by triggers and foreign keys. None if the rows were not counted, as for a restore."""
     schema: bool
-    """Whether it has changed the schema."""
+    """Whether the write has changed the schema."""
 
 
 @frozen
@@ -146,7 +148,7 @@ class HistoryEntry:
     position: str
     """The entry's position in the log, such as ``"3.1042"``."""
     time: float
-    """The entry's time in Unix seconds, by the leader's clock."""
+    """The entry's time in Unix seconds, by the cluster's time."""
     statements: list[str]
     """The beginning of each statement's text, without arguments."""
     keys: list[str]
@@ -154,7 +156,7 @@ class HistoryEntry:
     requests: list[str]
     """The ids of the requests, as in the gateways' logs."""
     writes: list[HistoryWrite]
-    """Each request by itself."""
+    """The details of each request in this entry, listed separately."""
 
 
 @frozen
@@ -164,7 +166,8 @@ class History:
     entries: tuple[HistoryEntry, ...]
     """The entries, newest first."""
     gaps: tuple[str, ...]
-    """The ranges that could not be searched."""
+    """The ranges of the database's history that could not be searched, so that entries in them are
+    missing here."""
     next_cursor: str | None
     """The cursor for the next page, or None on the last page."""
 
@@ -188,11 +191,13 @@ class Imported:
     checked: list[str]
     """The checks that have run on the imported database."""
     warnings: list[str]
-    """What does not work in it: statements that fail, and searches that return wrong rows."""
+    """Descriptions of what does not work in the imported database: statements that fail, and
+    searches that return wrong rows."""
     notes: list[str]
     """What the import has changed or left out, and rows that violate a constraint."""
     undo: str | None
-    """The position to which a restore undoes the import. None if the database is new."""
+    """To undo the import, restore the database to this position. None if the import has created the
+    database."""
 
 
 @frozen
@@ -200,16 +205,16 @@ class Restored:
     """The result of a restore."""
 
     position: str
-    """The position whose contents the database has again."""
+    """The position in the database's history to which it was restored."""
     undo: str
-    """A restore to this position brings back all that the database had before."""
+    """To undo the restore, restore the database to this position."""
     repeated: bool
     """Whether an earlier request with the same idempotency key had already done the restore."""
 
 
 @frozen
 class Table:
-    """A table as its database declares it."""
+    """A table's name, the names of its columns, and its CREATE TABLE statement."""
 
     name: str
     columns: tuple[str, ...]
@@ -241,7 +246,7 @@ def json_of(arguments: Arguments) -> list[Any] | dict[str, Any]:
     if isinstance(arguments, Mapping):
         return {name: json_value(stored(value)) for name, value in arguments.items()}
     if isinstance(arguments, (str, bytes, bytearray, memoryview)):
-        raise TypeError("arguments are a sequence or a mapping of values, not a single value")
+        raise TypeError("the arguments must be a sequence or a mapping, not a single value")
     return [json_value(stored(value)) for value in arguments]
 
 
@@ -252,18 +257,19 @@ def stored(value: Any) -> Value:
         return value
     if isinstance(value, int):
         number = int(value)
-        if not _LEAST <= number <= _MOST:
-            raise ValueError("SQLite's integers have 64 bits")
+        if not _MIN_INTEGER <= number <= _MAX_INTEGER:
+            raise ValueError("the integer is too large for SQLite, whose integers have 64 bits")
         return number
     if isinstance(value, float):
         return None if math.isnan(value) else float(value)  # SQLite itself stores NaN as NULL.
     if isinstance(value, (bytes, bytearray, memoryview)):
         return bytes(cast("bytes", value))
-    raise TypeError(f"SQLite stores no {type(value).__name__}")
+    raise TypeError(f"SQLite cannot store a value of the type {type(value).__name__}")
 
 
 def json_value(value: Value) -> Any:
-    """A value in the gateway's format. JSON has no bytes and no infinity, so they are objects."""
+    """Convert a value to the gateway's JSON format. JSON has no bytes and no infinity, so those
+    become objects such as ``{"base64": …}``."""
     if isinstance(value, bytes):
         return {_BLOB: base64.b64encode(value).decode()}
     if isinstance(value, float) and math.isinf(value):
@@ -272,8 +278,9 @@ def json_value(value: Value) -> Any:
 
 
 def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
-    """Read rows from a result in the format ``rows``. ``tagged`` says whether a value may be an
-    object. If it is false, the rows are not searched for objects."""
+    """Build :class:`Rows` from the decoded JSON of one result. ``tagged`` says whether a value may
+    be a blob in the form ``{"base64": …}``. If it is false, the values are not examined, which is
+    faster."""
     rows = cast("list[list[Any]]", members["rows"])
     return Rows(
         tuple(members["columns"]),
@@ -284,7 +291,8 @@ def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
 
 
 def result_of(members: Mapping[str, Any], *, tagged: bool) -> Rows | Written:
-    """Read the result of any statement."""
+    """Build the result of one statement from its decoded JSON: :class:`Written` for a write, and
+    :class:`Rows` for a read. ``tagged`` is as for :func:`rows_of`."""
     if "rows_affected" not in members:
         return rows_of(members, tagged=tagged)
     return Written(
@@ -296,19 +304,22 @@ def result_of(members: Mapping[str, Any], *, tagged: bool) -> Rows | Written:
 
 
 def as_rows(result: Rows | Written) -> Rows:
-    """Return the rows of a statement, even if it was a write."""
+    """Return a statement's result as :class:`Rows`. For a write, these are its RETURNING rows, if
+    any."""
     if isinstance(result, Written):
         return Rows((), (), ()) if result.returned is None else result.returned
     return result
 
 
 def as_written(result: Rows | Written) -> Written:
-    """Return the effect of a statement, even if it was a read."""
+    """Return a statement's result as :class:`Written`. For a read, no rows are affected, and its
+    rows are in ``returned``."""
     return result if isinstance(result, Written) else Written(0, returned=result)
 
 
 def decoded(body: bytes) -> tuple[Any, bool]:
-    """A decoded JSON body, and whether it may contain values that are objects."""
+    """Decode a JSON body. Also return whether it may contain blobs in the form ``{"base64":
+    …}``."""
     try:
         return orjson.loads(body), b'"base64"' in body
     except orjson.JSONDecodeError:  # orjson rejects 9e999, which stands for infinity.

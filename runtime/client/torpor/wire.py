@@ -37,7 +37,8 @@ class Address:
     authority: str
     """The value of the header ``Host``."""
     prefix: str
-    """The path below which a proxy serves the gateway, or an empty string."""
+    """The URL path under which a proxy serves the gateway, or an empty string. It is put before the
+    path of each request."""
 
 
 @functools.lru_cache(256)
@@ -51,7 +52,7 @@ def address_of(peer: str) -> Address:
         port = url.port
     except ValueError:
         raise ValueError(
-            f"{peer!r} is not the address of a gateway: http://host:port or https://host:port"
+            f"{peer!r} is not the address of a gateway: use http://host:port or https://host:port"
         ) from None
     authority = f"[{host}]" if ":" in host else host
     if port is None:
@@ -64,8 +65,8 @@ def address_of(peer: str) -> Address:
 
 @frozen
 class ClientHeaders:
-    """The headers of all requests of a client. The ``repr`` hides them, because they have its
-    key."""
+    """The HTTP header lines that a client sends with every request. ``repr`` hides them, because
+    they contain the API key."""
 
     lines: str = field(repr=False)
 
@@ -76,7 +77,7 @@ def client_headers(
     """Return the headers of all requests of a client. Raises ValueError for a key in the wrong
     format."""
     if not _KEY.fullmatch(key):
-        raise ValueError("a key is printable ASCII without spaces")
+        raise ValueError("the key must consist of printable ASCII characters, without spaces")
     headers = {
         "authorization": f"Bearer {key}",
         "user-agent": f"torpor-python/{__version__}",
@@ -104,23 +105,24 @@ def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> b
 
 
 class Response:
-    """One response, as far as it has arrived. The methods ``on_…`` are callbacks of httptools."""
+    """An incremental parser for one HTTP response, which holds what has arrived so far. The methods
+    ``on_…`` are callbacks of httptools."""
 
     def __init__(self) -> None:
         self.status = 0
         """The final status, or 0 until all headers have arrived."""
         self.headers: dict[bytes, bytes] = {}
-        """Their names are in lower case."""
+        """The response's headers, with their names in lower case."""
         self.parts: list[bytes] = []
-        """The parts of the body, without the framing of chunks."""
+        """The pieces of the body that have arrived, with any chunked transfer encoding removed."""
         self.complete = False
         self.keep_alive = False
         """Whether the connection can carry another request after this response."""
         self._parser = httptools.HttpResponseParser(self)
 
     def feed(self, data: bytes) -> None:
-        """Parse the next bytes of the connection. Empty bytes mean that it has ended. Raises
-        :class:`NetworkError` if the response is cut off or malformed."""
+        """Parse the next bytes from the connection. Empty ``data`` means that the connection has
+        ended. Raises :class:`NetworkError` if the response is cut off or malformed."""
         if not data:
             # Only a body without any framing ends with its connection (RFC 9112, section 6.3).
             framed = b"content-length" in self.headers or b"transfer-encoding" in self.headers
@@ -136,7 +138,9 @@ class Response:
                 ) from None
             self.keep_alive = False
         if self.complete:
-            del self._parser  # It refers to this object, and the cycle would keep the body.
+            # The parser refers to this object, and that reference cycle would keep the body in
+            # memory until the next garbage collection.
+            del self._parser
 
     def on_message_begin(self) -> None:
         if self.complete:

@@ -47,13 +47,14 @@ from runtime.common.machine.quota import AppLimits, Full
 from runtime.common.trust.credentials import TokenKey
 
 Request = int
-"""Identifies one request of a worker, within the node's process. The upper bits are the worker."""
+"""The id of a worker's request to its node, which is unique within the node's process. The bits
+above the lowest 32 are the worker's number."""
 
 _WORKER_BITS: Final = 32
 PROBE: Final = "probe"
 """The endpoint of a :class:`Submit` that checks whether a worker can run SQL."""
 SNAPSHOT_WAIT_S: Final = 2.0
-"""How long a :class:`SnapshotPending` waits for its response."""
+"""For how many seconds the node waits for the workers to respond to a :class:`SnapshotPending`."""
 
 
 def request_of(worker: int, n: int) -> Request:
@@ -62,12 +63,13 @@ def request_of(worker: int, n: int) -> Request:
 
 
 def worker_of(request: Request) -> int:
-    """The worker that sent this request."""
+    """Return the number of the worker that sent the request with this id."""
     return request >> _WORKER_BITS
 
 
 class ChannelBroken(Exception):
-    """The other side has sent something that is not a frame of this release, or is too large."""
+    """Raised if a frame between a node and a worker is malformed, too large, or not allowed from
+    its sender."""
 
 
 # From the node to a worker.
@@ -75,28 +77,33 @@ class ChannelBroken(Exception):
 
 @frozen
 class Lease:
-    """The node is alive. The worker answers with :class:`Alive`."""
+    """Tells a worker that its node is alive, so that it may go on serving. The worker responds with
+    :class:`Alive`."""
 
     protocol: int = OLDEST
     """The active protocol version (P75)."""
     ready_until: float = float("inf")
+    """Until this time on the monotonic clock, the worker tells load balancers that this node is
+    ready (P82)."""
     not_ready: str = ""
-    """Until which monotonic time a load balancer may use this node, and why not later (P82)."""
+    """The reason that the worker gives for not being ready, once ``ready_until`` has passed."""
     degraded: frozenset[str] = frozenset()
-    """The nodes that are degraded."""
+    """The peer ids of the nodes that are up but degraded, for example by a slow disk or a broken
+    link."""
     stopping: bool = False
     """Whether this node was told to stop. It still serves, but a load balancer should avoid it."""
 
 
 @frozen
 class Echo:
-    """A worker sends this frame, and the node returns it at once
-    (:mod:`runtime.common.channel.lag`)."""
+    """A worker sends this frame, and the node returns it at once, so that the worker can measure
+    the round trip (:mod:`runtime.common.channel.lag`)."""
 
 
 @frozen
 class NewCertificate:
-    """Use this certificate and key (PEM) for clients from the next connection on."""
+    """Gives a worker the TLS certificate and key, in PEM, to use for all further connections from
+    clients."""
 
     certificate: bytes
     key: bytes = field(repr=False)
@@ -104,38 +111,42 @@ class NewCertificate:
 
 @frozen
 class TokenKeys:
-    """The cluster secret was rotated. These replace ``WorkerConfig.token_keys``."""
+    """Gives a worker the keys that sign and verify tokens, after a rotation of the cluster secret.
+    They replace ``WorkerConfig.token_keys``."""
 
     keys: tuple[TokenKey, ...]
 
 
 @frozen
 class Leave:
-    """Another worker takes the place of this one: accept no more connections, and end when the
-    existing ones have ended."""
+    """Tells a worker that another one replaces it. The worker accepts no more connections, and
+    exits when the existing ones have ended."""
 
     drain_s: float
-    """After this time, close all connections."""
+    """The seconds after which the worker closes all remaining connections."""
     idle_s: float
-    """After this time, close the idle ones."""
+    """The seconds after which the worker closes its idle connections."""
 
 
 @frozen
 class RaftPort:
-    """The port at which an rqlited takes batches, and the TLS identity of its database."""
+    """The Raft port of a local rqlited, to which workers send their writes, and the TLS identity
+    that they need to connect to it."""
 
     port: int = 0
     identity: str = ""
-    """The path of the PEM file. It is empty if that rqlited runs without TLS."""
+    """The path of the PEM file with the database's TLS certificate and key. It is empty if rqlited
+    runs without TLS."""
     server_name: str = ""
 
 
 @frozen
 class Gate:
-    """The gate of this database is open, or closed. The worker answers with :class:`GateAck`.
+    """Tells a worker whether it may use the local replica of a database (``open``), and how to
+    reach that replica. The worker responds with :class:`GateAck`.
 
-    Within one process of the node, the generations of an incarnation only grow. The worker ignores
-    an older one."""
+    ``generation`` orders these frames: for each database, it only grows while the node's process
+    lives. The worker ignores a frame with an older generation."""
 
     incarnation: str
     app: str
@@ -145,31 +156,35 @@ class Gate:
     url: str = field(repr=False)
     """The URL of the database's rqlited (``http://user:password@host:port``)."""
     file: str = ""
-    """The path of the database itself."""
+    """The path of the replica's SQLite file."""
     replicated: bool = False
-    """The database had other members when its rqlited started."""
+    """Whether the database had replicas on other nodes when this rqlited started."""
     run: int = 0
-    """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
+    """A number that distinguishes this rqlited process from earlier ones of the same replica, which
+    may have had other files at the path ``file``."""
     baseline: int = 0
-    """How many batches the database had when this rqlited became ready. A follower is ready before
-    it has applied its log, and until then its files show its last snapshot, however old that is."""
+    """How many batches of writes the database had when this rqlited became ready. A follower is
+    ready before it has applied its log, and until then its files show only its last snapshot,
+    however old that is."""
     raft: RaftPort = field(factory=RaftPort)
     handover: bool = False
-    """The gate is closed for a change of leader. Queries wait for it, and try no other member."""
+    """Whether the gate is closed only for a transfer of leadership. Queries then wait for it to
+    open again, and try no other node."""
 
 
 @frozen
 class Restarting:
-    """The rqlited of this database has exited, and the next one is about to rebuild its files. A
-    query that is still in flight must not open them."""
+    """Tells a worker that a database's rqlited has exited, and that the next one is about to
+    rebuild the replica's files. A query that is still in flight must not open those files."""
 
     incarnation: str
 
 
 @frozen
 class NewLeader:
-    """The Raft group of this database has another leader, or the local rqlited has lost its leader.
-    That rqlited may have forwarded queries to the previous leader, which may never answer them."""
+    """Tells a worker that a database has another Raft leader, or that the local rqlited has lost
+    its leader. That rqlited may have forwarded queries to the previous leader, which may never
+    answer them."""
 
     incarnation: str
     is_elsewhere: bool = False
@@ -178,18 +193,20 @@ class NewLeader:
 
 @frozen
 class SnapshotPending:
-    """A Raft snapshot is about to checkpoint this database, which destroys older states. The worker
-    responds with :class:`Unpinned` once no session reads one."""
+    """Tells a worker that a Raft snapshot is about to checkpoint a database's WAL, after which
+    older states of the file cannot be read. The worker responds with :class:`Unpinned` once no
+    session is reading such a state."""
 
     number: int
     file: str
-    """The path of the database itself."""
+    """The path of the replica's SQLite file."""
 
 
 @frozen
 class Hold:
-    """This run of rqlited is about to be restarted: new queries wait for the next run, but at most
-    ``seconds``. The worker responds with :class:`Unpinned` once none is in flight."""
+    """Tells a worker that a database's rqlited process is about to be restarted. New queries wait
+    for the next process, for at most ``seconds``. The worker responds with :class:`Unpinned` once
+    no query is in flight to the old one."""
 
     number: int
     incarnation: str
@@ -199,8 +216,9 @@ class Hold:
 
 @frozen
 class Drain:
-    """The node is about to close its ports. The worker ends each client's connection after the work
-    that it has begun, and responds with :class:`Unpinned` once that work is done."""
+    """Tells a worker that the node is about to close its ports. The worker closes each client's
+    connection after the requests that it has begun, and responds with :class:`Unpinned` once those
+    are done."""
 
     number: int
 
@@ -236,37 +254,41 @@ class SealedReplica:
     open: bool = False
     path: str = ""
     stat: tuple[int, ...] = ()
-    """The file's :class:`~runtime.common.machine.file_stat.FileStat` at the clean stop."""
+    """The :class:`~runtime.common.machine.file_stat.FileStat` that the file at ``path`` had when
+    its rqlited stopped cleanly. The worker compares it to detect a later change."""
     hops: tuple[Hop, ...] = ()
     """Gateways of other nodes that may have a replica, the best first."""
     retry: bool = False
-    """The replica is closed only until the database's start has begun."""
+    """Whether the worker should repeat its request shortly. The replica is closed because its
+    rqlited is about to start, and is readable again once that start has begun."""
 
 
 @frozen
 class Time:
-    """The node has a new estimate of the cluster's time."""
+    """Gives a worker the node's new estimate of the cluster's time."""
 
     estimate: Estimate
 
 
 @frozen
 class Writes:
-    """Whether this node accepts all writes now. On a nearly full disk it only deletes (P37)."""
+    """Tells a worker whether this node accepts all writes now. ``taken`` is false while its disk is
+    nearly full, and then at most deletes are accepted (P37)."""
 
     taken: bool
 
 
 @frozen
 class ShortOfDisk:
-    """All databases of this node that have no quorum without a nearly full disk (P37)."""
+    """Tells a worker which of this node's databases have a quorum only with a node whose disk is
+    nearly full. They accept no writes other than deletes (P37). Each frame has the complete set."""
 
     incarnations: frozenset[str] = frozenset()
 
 
 @frozen
 class Names:
-    """The response to a :class:`ListNames`."""
+    """A page of database names, in response to a :class:`ListNames`."""
 
     request: Request
     names: tuple[str, ...]
@@ -281,14 +303,16 @@ class Operated:
 
     request: Request
     body: bytes = field(repr=False)
-    """JSON, which may hold a new key."""
+    """The operation's result as JSON. It is left out of ``repr``, because it may contain a new API
+    key."""
     more: bool = False
-    """The body goes on in the next frame, because it is too large for one."""
+    """Whether the body continues in the next frame, because it is too large for one."""
 
 
 @frozen
 class MigrationSets:
-    """All migration sets of an application, as JSON; see :mod:`runtime.common.sql.sets`."""
+    """Gives a worker all migration sets of an application, as JSON; see
+    :mod:`runtime.common.sql.sets`."""
 
     app: str
     sets: bytes = field(repr=False)
@@ -296,13 +320,14 @@ class MigrationSets:
 
 @frozen
 class SetsLoaded:
-    """The worker has been sent the migration sets of all applications."""
+    """Tells a worker that it has now been sent the migration sets of all applications."""
 
 
 @frozen
 class MaxSize:
-    """The own size limit of an awake database, in bytes. 0 means that it has none. This comes
-    before the database's gate opens, and whenever the limit changes."""
+    """Gives a worker the size limit that is set for one awake database, in bytes, or 0 if it has no
+    limit of its own. It is sent before the database's :class:`Gate` opens, and whenever the limit
+    changes."""
 
     incarnation: str
     size: int
@@ -310,7 +335,7 @@ class MaxSize:
 
 @frozen
 class Cancel:
-    """End the running statements and the sessions of this database."""
+    """Tells a worker to end the running statements and the sessions of a database."""
 
     app: str
     name: str
@@ -318,15 +343,15 @@ class Cancel:
 
 @frozen
 class Submit:
-    """The node itself sends a request to an endpoint, with the rights of the application's admin
-    key. The request triggers no migration as a side effect. The worker responds with
-    :class:`Submitted`."""
+    """A request that the node itself sends to one of a worker's endpoints, with the rights of an
+    admin key of ``app``. Unlike a client's request, it does not cause the database to be migrated
+    first. The worker responds with :class:`Submitted`."""
 
     number: int
     app: str
     endpoint: str
-    """If the endpoint is empty, empty: the worker responds at once, which shows that it has applied
-    all earlier frames."""
+    """The name of the endpoint. If it is empty, the worker responds at once, which shows that it
+    has applied all earlier frames."""
     body: bytes = field(repr=False)
     timeout_s: float
 
@@ -339,25 +364,25 @@ Who = tuple[str, str, str, str]
 
 @frozen
 class Operate:
-    """A client calls one of :data:`runtime.common.operations.registry.OPERATIONS`. It is only for
-    the host."""
+    """Passes a client's call of one of :data:`runtime.common.operations.registry.OPERATIONS` to the
+    node, which responds with :class:`Operated` or :class:`Answer`."""
 
     worker: int
     request: Request
     operation: str
     arguments: bytes
-    """JSON."""
+    """The operation's arguments, as JSON."""
     caller: Who
     request_id: str
     sent_at: float
-    """By the machine's monotonic clock."""
+    """When the worker sent this frame, in seconds on the machine's monotonic clock."""
     address: str = ""
     """The IP address of the client."""
 
 
 @frozen
 class Abandoned:
-    """No client waits for this :class:`Operate` any more. It is only for the host."""
+    """Tells the node that no client waits for the response to an :class:`Operate` any more."""
 
     worker: int
     request: Request
@@ -365,13 +390,13 @@ class Abandoned:
 
 @frozen
 class Audited:
-    """An entry for the audit log; see :meth:`runtime.node.services.audit.AuditLog.record`. It is
-    only for the host."""
+    """Gives the node an entry for its audit log; see
+    :meth:`runtime.node.services.audit.AuditLog.record`."""
 
     worker: int
     operation: str
     arguments: bytes
-    """JSON."""
+    """The arguments of the audited operation, as JSON."""
     caller: Who
     request_id: str
     outcome: str
@@ -382,7 +407,8 @@ class Audited:
 
 @frozen
 class Submitted:
-    """The response to a :class:`Submit`: its body, or a problem. It is only for the host."""
+    """A worker's response to a :class:`Submit`. It has either the endpoint's response in ``body``,
+    or an error in ``type``, ``detail`` and ``limit``."""
 
     worker: int
     number: int
@@ -394,15 +420,16 @@ class Submitted:
 
 @frozen
 class Alive:
-    """The worker's response to a :class:`Lease`: it has read this far. It is only for the host."""
+    """A worker's response to a :class:`Lease`. It shows that the worker has read all frames up to
+    that one."""
 
     worker: int
 
 
 @frozen
 class Unpinned:
-    """The worker's response to :class:`SnapshotPending`, :class:`Hold` or :class:`Drain`, for the
-    host."""
+    """A worker's response to the :class:`SnapshotPending`, :class:`Hold` or :class:`Drain` with
+    this ``number``. The work for which the node had to wait has ended."""
 
     worker: int
     number: int
@@ -410,8 +437,9 @@ class Unpinned:
 
 @frozen
 class RqlitedInUse:
-    """A worker has begun to send requests to this database's rqlited, or has had all its responses.
-    The node keeps the process running in between (:mod:`runtime.node.rqlited.usage`)."""
+    """Tells the node that a worker has begun to send requests to a database's rqlited (``in_use``),
+    or has received all responses. The node keeps the process running in between
+    (:mod:`runtime.node.rqlited.usage`)."""
 
     worker: int
     incarnation: str
@@ -420,8 +448,9 @@ class RqlitedInUse:
 
 @frozen
 class ReplicaDamaged:
-    """The replica of this database has a wrong page, as ``because`` says. If that is empty, its
-    file differs from its log, which the node verifies for itself."""
+    """Tells the node that a worker has found damage in the local replica of a database. ``because``
+    describes the damaged page. If it is empty, the replica's file differs from its Raft log, which
+    the node then checks itself."""
 
     worker: int
     incarnation: str
@@ -442,7 +471,8 @@ class ListNames:
 
 @frozen
 class Served:
-    """The requests of clients that the worker has answered since its last report (R62)."""
+    """A worker's report of statistics about the clients' requests that it has answered since its
+    last report (R62)."""
 
     worker: int
     outcomes: tuple[tuple[str, int, str, int], ...]
@@ -452,16 +482,18 @@ class Served:
     """Each entry has an application, a database's name, and the number of requests for that
     database."""
     durations: tuple[int, ...]
-    seconds: float
-    """``durations`` and ``seconds`` are as in
+    """How many requests fell into each latency bucket of
     :class:`runtime.common.channel.histogram.Histogram`."""
+    seconds: float
+    """The sum of the latencies that ``durations`` counts."""
     received: int
+    """The total bytes of the requests' bodies."""
     sent: int
-    """``received`` counts the bytes of the requests' bodies, and ``sent`` those of the responses'
-    bodies."""
+    """The total bytes of the responses' bodies."""
     statements: tuple[DatabaseTallies, ...] = ()
     since: float = 0.0
-    """When the worker began to count these, by the machine's monotonic clock."""
+    """When the worker began to collect the counts of this report, in seconds on the machine's
+    monotonic clock."""
     over_share: tuple[tuple[str, str, str, int], ...] = ()
     """Each entry has an application, a database's name, a pool, and how often the database has
     reached its share of that pool."""
@@ -520,6 +552,8 @@ WorkerInput = (
 FromWorker = WorkerInput | ListNames | ReplicaDamaged | RqlitedInUse
 
 ToHost = Alive | Echo | Unpinned | Served | Operate | Abandoned | Audited | Submitted
+"""The frames from a worker that never reach the engine. The *host*, which is the part of the node
+that supervises the workers, handles them or passes them to a service."""
 
 Frame = ToWorker | FromWorker | ToHost
 
@@ -549,15 +583,16 @@ def check_sender(frame: object, worker: int) -> None:
     if not isinstance(frame, FromWorker | ToHost):
         raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
     if getattr(frame, "worker", worker) != worker:
-        raise ChannelBroken("it sent another worker's number")
+        raise ChannelBroken("the worker sent another worker's number")
     request = getattr(frame, "request", None)
     if request is not None and worker_of(request) != worker:
-        raise ChannelBroken("it sent the number of a request that is not its own")
+        raise ChannelBroken("the worker sent the number of a request that is not its own")
 
 
 FRAME_BYTES: Final = 4 << 20
-"""The largest frame, which bounds what the other side can make this one buffer. The largest in
-practice are a WorkerConfig with many keys, and Names."""
+"""The maximum size of a frame, which limits how much one side of the channel can make the other
+buffer. In practice, the largest frames are :class:`Names` and a :class:`WorkerConfig` with many
+keys."""
 
 _LENGTH: Final = struct.Struct(">I")
 
@@ -567,7 +602,7 @@ def pack(frame: Frame) -> bytes:
     if the frame is too large for the other side."""
     payload = encode(frame)
     if len(payload) > FRAME_BYTES:
-        raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes")
+        raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes is too large")
     return _LENGTH.pack(len(payload)) + payload
 
 
@@ -585,7 +620,7 @@ class FrameReader:
         while len(buffer) >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(buffer)
             if length > FRAME_BYTES:
-                raise ChannelBroken(f"a frame of {length} bytes")
+                raise ChannelBroken(f"a frame of {length} bytes is too large")
             end = _LENGTH.size + length
             if len(buffer) < end:
                 break

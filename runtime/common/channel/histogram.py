@@ -9,7 +9,8 @@ from typing import Final
 from attrs import Factory, define
 
 BOUNDS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 0.75, 1, 2, 4, 8, 30)
-"""Seconds, from a fast read to the timeout of a query."""
+"""The upper bounds of the buckets, in seconds. They range from a fast read to the default timeout
+of a query."""
 
 
 @define
@@ -24,6 +25,6 @@ class Histogram:
         self.seconds += seconds
 
     def add(self, counts: Sequence[int], seconds: float) -> None:
-        """Add what another histogram has counted."""
+        """Add the bucket ``counts`` and the total ``seconds`` of another histogram to this one."""
         self.counts = [ours + theirs for ours, theirs in zip(self.counts, counts, strict=True)]
         self.seconds += seconds

@@ -1,4 +1,4 @@
-"""The counts of one statement or of one database, which workers and nodes add up."""
+"""Statistics of the requests for one statement or one database, which workers and nodes add up."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ from typing import Final
 from attrs import define, frozen
 
 NO_STATEMENT: Final = ""
-"""The statement id for requests that count only towards their database."""
+"""The statement id under which a request is counted if it belongs in its database's totals, but not
+in those of any statement."""
 
 
 @define
 class Tally:
-    """The counts of one statement or one database. ``text`` is the normalized statement, or only
-    its shape while none of its requests has succeeded. It is empty for a database."""
+    """The number and duration of the requests for one statement or one database. ``text`` is the
+    statement without its values, and with its names masked too until one request has succeeded. It
+    is empty for a database."""
 
     text: str = ""
     requests: int = 0
@@ -37,7 +39,8 @@ class Tally:
 
 @frozen
 class DatabaseTallies:
-    """The SQL requests to one database in a worker's report, by the id of their statement."""
+    """The statistics of one database in a worker's report. ``by_id`` maps the id of each normalized
+    statement to its counts."""
 
     app: str
     name: str

@@ -18,32 +18,39 @@ from runtime.common.trust.credentials import Issuer, TokenKey
 
 @frozen
 class WorkerConfig:
-    """The first frame of every channel. Times are in seconds, sizes in bytes."""
+    """The settings of a gateway worker, which its node sends as the first frame on their channel.
+    Times are in seconds, and sizes in bytes."""
 
     keys: Mapping[str, str] = field(repr=False)
-    """SHA-256 of each API key, in hex → the key's application (R36)."""
+    """Maps the SHA-256 of each API key in the node's settings, in hex, to the key's application
+    (R36)."""
     scopes: Mapping[str, str] = field(factory=dict[str, str], repr=False)
-    """The scopes of those keys that may not do everything."""
+    """Maps the SHA-256 of an API key in ``keys`` to its scope. A key that is not listed has the
+    scope ``admin``."""
     issuers: tuple[Issuer, ...] = ()
     token_keys: tuple[TokenKey, ...] = ()
-    """The keys for tokens, which are the same on all nodes. The last key signs new tokens."""
+    """The keys that verify the tokens which the cluster issues. They are the same on all nodes, and
+    the last one signs new tokens."""
     requests_per_second: int = 0
-    """The limit for one key in this worker; 0 means no limit. The requests of one second may all
-    come at once."""
+    """How many requests this worker accepts from one API key in a second; 0 means no limit. The
+    requests of one second may all come at once."""
     concurrent_requests: int = 0
     """How many requests of one key may run at the same time; 0 means no limit."""
     worker: int = 0
-    """This worker's number. The host sets it, and never uses a number twice."""
+    """This worker's number. The node assigns it, and never uses a number twice."""
     peer: str = ""
     """The peer id of this node."""
     query_timeout_s: float = 30.0
     """A statement that takes longer than this is interrupted (R37)."""
     transaction_timeout_s: float = 60.0
     wait_timeout_s: float = 15.0
-    """How long a query waits for a gate. This is longer than a creation (R40: 10 s) or a wake (R43:
-    8 s) may take. It counts from the last progress of a long start."""
+    """How long a query waits for its database to be created or woken. This is longer than a
+    creation (R40: 10 s) or a wake (R43: 8 s) may take. During a long start of rqlited, it counts
+    from the last progress."""
     waiting_per_database: int = 2_000
+    """How many queries may wait in this worker for one database to wake."""
     waiting: int = 10_000
+    """How many queries may wait in this worker for all databases together."""
     in_flight: int = 4_000
     """How many requests of one worker may be in flight. Further ones fail with `busy`."""
     connections: int = 64
@@ -61,7 +68,7 @@ class WorkerConfig:
     """How many exports, and how many imports, one worker runs for one database at the same time.
     It runs four times as many in all. Further ones fail with `busy`."""
     import_bytes: int = 0
-    """The largest database that an import makes; 0 means no limit."""
+    """The maximum size of an imported database; 0 means no limit."""
     uploads: str = ""
     """The directory for the files of imports; see :mod:`runtime.common.machine.uploads`."""
     rows: int = 100_000
@@ -71,11 +78,12 @@ class WorkerConfig:
     keep_free: int = 0
     """The bytes that temporary files must leave free on their disk."""
     largest_incremental: int = 0
-    """See :attr:`Limits.largest_incremental`."""
+    """The size of the largest WAL for which rqlited takes an incremental snapshot; see
+    :attr:`Limits.largest_incremental`."""
     session_bytes: int = 1 << 30
-    """The memory of one sandbox."""
+    """The memory limit of one sandbox, which is a process that runs a tenant's SQL."""
     database_bytes: int = 0
-    """No statement makes a database larger; 0 means no limit."""
+    """The size beyond which no statement may grow a database; 0 means no limit."""
     lease_s: float = 5.0
     """A worker without a frame from its node for this long rejects requests until the next one."""
     identity: str = ""
@@ -86,30 +94,33 @@ class WorkerConfig:
     certificate: bytes = field(default=b"", repr=False)
     """PEM of the certificate for clients, with its chain; empty means no TLS."""
     key: bytes = field(default=b"", repr=False)
-    """PEM of its private key."""
+    """The private key of ``certificate``, in PEM."""
     client_connections: int = 4_000
     client_timeout_s: float = 20.0
     """How long a client may take to send the head of a request."""
     origins: tuple[str, ...] = ()
     """Websites whose pages may read responses (CORS)."""
     domain: str = ""
-    """The host name ``NAME.domain`` names a database."""
+    """If this is set, a request to the host ``NAME.<domain>`` is for the database ``NAME``."""
     access: bool = False
     """Whether every request gets a log line."""
     slow_query_s: float = 1.0
     """An SQL request that takes this long gets a log line; 0 means that none does."""
     writes: bool = True
-    """Whether this node accepts writes when the worker starts."""
+    """Whether this node's disk has enough room for all kinds of writes when the worker starts."""
     short_of_disk: frozenset[str] = frozenset()
-    """See :class:`runtime.common.channel.frames.ShortOfDisk`."""
+    """The databases that accept no writes other than deletes when the worker starts; see
+    :class:`runtime.common.channel.frames.ShortOfDisk`."""
     full: Full = field(factory=Full)
     """The databases and applications that have reached their quotas when the worker starts."""
     limits: AppLimits = field(factory=AppLimits)
     """The limits of individual applications when the worker starts."""
     awaits_sets: bool = False
-    """Whether statements wait for :class:`runtime.common.channel.frames.SetsLoaded`."""
+    """Whether statements must wait until the node has sent all migration sets, which it announces
+    with :class:`runtime.common.channel.frames.SetsLoaded`."""
     cold_reads: bool = False
-    """Whether databases that sleep answer reads of their newest rows (P35)."""
+    """Whether a read of a hibernating database may be answered from its files, without waking it
+    (P35)."""
     writes_create: bool = True
     """Whether the first write to a name creates its database (R23)."""
     drain_s: float = 2.0
@@ -130,6 +141,7 @@ class WorkerConfig:
 
     @property
     def requests(self) -> int:
-        """How many requests may be in flight. A quarter of the connections is kept for essential
-        requests and for health checks."""
+        """How many ordinary requests may be in flight in this worker. A quarter of the client
+        connections is kept for steps of open transactions, administrative requests and health
+        checks."""
         return min(self.in_flight, self.client_connections - self.client_connections // 4)

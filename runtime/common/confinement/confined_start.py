@@ -58,15 +58,15 @@ async def open_process(
 
 
 def runs(confinement: Confinement, command: Sequence[str], within: float) -> bool:
-    """Whether a program that ends by itself succeeds under a confinement, in at most ``within``
-    seconds."""
-    ended: list[int] = []
+    """Run ``command`` under ``confinement``, and return whether it exits with status 0 in at most
+    ``within`` seconds. This blocks until the program has ended."""
+    exit_codes: list[int] = []
 
     def work() -> None:
         # Either error counts as a program that fails.
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             restrict(confinement)
-            ran = subprocess.run(
+            completed = subprocess.run(
                 command,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -74,9 +74,9 @@ def runs(confinement: Confinement, command: Sequence[str], within: float) -> boo
                 timeout=within,
                 check=False,
             )
-            ended.append(ran.returncode)
+            exit_codes.append(completed.returncode)
 
     thread = threading.Thread(target=work, name="spawn")
     thread.start()
     thread.join()
-    return ended == [0]
+    return exit_codes == [0]

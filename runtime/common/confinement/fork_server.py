@@ -21,16 +21,19 @@ from runtime.common.confinement import limits
 from runtime.common.confinement.framing import READY, send
 
 ORDER: Final = struct.Struct(">IB")
-"""The number of a child, and the signal for it."""
+"""The format of a worker's message to the fork server: the number by which the worker identifies a
+child, and the signal to send to that child."""
 
 Serve = Callable[[socket.socket], None]
-"""What a new process does, until the worker closes this socket."""
+"""The main function of a forked child. It gets the child's socket to the worker, and runs until the
+worker closes that socket."""
 
 
 def main(serve: Serve) -> int:
-    """Run the fork server on standard input, until the worker closes it."""
+    """Run the fork server, whose standard input is a socket to the worker, until the worker closes
+    that socket. Each child runs ``serve``."""
     control = socket.socket(fileno=sys.stdin.fileno())
-    own = os.getpid()
+    server_pid = os.getpid()
     # Until here, an error such as a missing module went to the node's log. A sandbox must not be
     # able to write there, so standard error now goes nowhere, as standard output does.
     os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
@@ -49,7 +52,7 @@ def main(serve: Serve) -> int:
         if sockets:
             pid = os.fork()
             if not pid:
-                _become(own, sockets[0], serve)
+                _run_child(server_pid, sockets[0], serve)
             os.close(sockets[0])
             running[number] = pid
         elif number in running:
@@ -59,11 +62,12 @@ def main(serve: Serve) -> int:
                 killed.add(running.pop(number))
 
 
-def _become(parent: int, job: int, serve: Serve) -> NoReturn:
-    """Run in the child. Its socket replaces the parent's."""
+def _run_child(parent: int, socket_descriptor: int, serve: Serve) -> NoReturn:
+    """Run ``serve`` in a newly forked child, and then exit. The child's own socket to the worker
+    replaces the fork server's socket as standard input."""
     try:
         limits.end_with(parent)
-        os.dup2(job, sys.stdin.fileno())
+        os.dup2(socket_descriptor, sys.stdin.fileno())
         channel = socket.socket(fileno=sys.stdin.fileno())
         send(channel, b"%d" % os.getpid())
         serve(channel)

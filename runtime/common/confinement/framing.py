@@ -8,36 +8,39 @@ from typing import Final
 
 LENGTH: Final = struct.Struct(">I")
 READY: Final = b"ready"
-"""The first message of a process, once it is confined."""
+"""The message that a sandbox sends to its parent once it has confined itself."""
 STARTS_S: Final = 30.0
-"""How long a process may take until it is ready. On an idle machine it takes a fifth of a
-second."""
+"""For how many seconds a parent waits for a new sandbox to send :data:`READY`. On an idle machine
+that takes a fifth of a second."""
 FINDINGS: Final = b"findings"
-"""The first word of the message with which an import reports that it has built its file."""
+"""The first word of the message with which the sandbox of an import reports that it has built the
+database file. The rest of the message has the import's warnings and notes, as JSON."""
 TOO_LARGE: Final = b"too large"
-"""The answer of an export whose result exceeds its limit."""
-_SHORT: Final = 1 << 16
+"""The message with which the sandbox of an export reports that its output exceeds the size
+limit."""
+_JOINED_BYTES: Final = 1 << 16
 
 
 def framed(message: bytes | bytearray) -> tuple[bytes, bytes | bytearray]:
-    """The message with its length before it."""
+    """Return the two parts to send for a message: its length prefix, and the message itself."""
     return LENGTH.pack(len(message)), message
 
 
 def receive(channel: socket.socket) -> bytes | None:
     """Return the next message, or None if the other side has closed the socket."""
-    head = _exactly(channel, LENGTH.size)
-    return None if head is None else _exactly(channel, *LENGTH.unpack(head))
+    head = _receive_exactly(channel, LENGTH.size)
+    return None if head is None else _receive_exactly(channel, *LENGTH.unpack(head))
 
 
 def send(channel: socket.socket, message: bytes | bytearray) -> None:
-    """Send one message. A short one goes in one piece, so that the other side wakes only once."""
+    """Send one message with its length prefix. A short message is joined with the prefix into one
+    write, so that the receiver wakes only once."""
     parts = framed(message)
-    for part in (b"".join(parts),) if len(message) <= _SHORT else parts:
+    for part in (b"".join(parts),) if len(message) <= _JOINED_BYTES else parts:
         channel.sendall(part)
 
 
-def _exactly(channel: socket.socket, size: int) -> bytes | None:
+def _receive_exactly(channel: socket.socket, size: int) -> bytes | None:
     data = bytearray()
     while len(data) < size:
         more = channel.recv(min(1 << 20, size - len(data)))

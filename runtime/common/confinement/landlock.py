@@ -51,8 +51,10 @@ READ: Final = _READ_FILE | _READ_DIR
 RUN: Final = READ | _EXECUTE
 DEVICE: Final = _READ_FILE | _WRITE_FILE
 UNNAMED: Final = _READ_FILE | _WRITE_FILE
-"""On an empty directory, this allows only files without a name (``O_TMPFILE``)."""
+"""The rights that, if granted on an empty directory, allow a process only to use temporary files
+without a name there (``O_TMPFILE``)."""
 OWN: Final = READ | _WRITE_FILE | _REMOVE | _MAKE | _REFER | _TRUNCATE
+"""The rights to read, write, create, rename and delete files and directories."""
 
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
@@ -62,7 +64,8 @@ class Confinement:
     """What a confined process may still use."""
 
     files: tuple[tuple[Path, int], ...]
-    """Each path with the rights on it and below it. Paths that do not exist are left out."""
+    """Pairs of a path and the bit mask of the rights that the process has on it and below it. Paths
+    that do not exist are ignored."""
     ports: tuple[int, ...] = ()
     """The TCP ports that the process may listen on, if the kernel can restrict them (ABI 4)."""
     connects: Iterable[int] | None = None
@@ -71,7 +74,8 @@ class Confinement:
 
 
 def abi() -> int:
-    """The kernel's version of the interface; 0 if there is none (not built in, or switched off)."""
+    """Return the version of the kernel's Landlock interface, or 0 if Landlock is not built in or is
+    switched off."""
     return max(
         0, _libc.syscall(ctypes.c_long(_CREATE), None, ctypes.c_size_t(0), ctypes.c_uint(_VERSION))
     )
@@ -99,7 +103,8 @@ def restrict(confinement: Confinement) -> None:
 
 
 def _all_rights(version: int) -> int:
-    """Every right to files that this version knows. Each of them is denied unless it is granted."""
+    """Return the bit mask of all file access rights that this version of Landlock can restrict.
+    Each of them is denied unless a rule grants it."""
     return (1 << (13 if version < 2 else 14 if version < 3 else 15 if version < 5 else 16)) - 1
 
 

@@ -37,17 +37,18 @@ from runtime.common.confinement.sql_limits import Limits
 
 _STANDARD_FILES: Final = 3
 _OPEN_FILES: Final = 128
-_DEATH_SIGNAL: Final = 1  # prctl
+_DEATH_SIGNAL: Final = 1  # This is the option PR_SET_PDEATHSIG of prctl().
 _UNNAMED_FILE: Final = os.O_TMPFILE | os.O_RDWR | os.O_EXCL | os.O_CLOEXEC
-"""The flags of :meth:`runtime.common.pages.vfs.Scratch.open`."""
+"""The flags with which :meth:`runtime.common.pages.vfs.Scratch.open` creates a temporary file
+without a name. A sandbox for SQL may call ``openat`` only with these."""
 
 WITHOUT_PATHS: Final = seccomp.COMPUTE | {
     *("fstatfs", "getrusage", "pread64", "pwrite64", "setitimer"),
     Only("fcntl", 1, fcntl.F_GETFD),
     Only("openat", 2, _UNNAMED_FILE),
 }
-"""The system calls of a sandbox that runs SQL. It can open no existing file, even without
-Landlock."""
+"""The system calls that are allowed in a sandbox that runs SQL. They do not let it open an existing
+file, even on a kernel without Landlock."""
 _WITH_PATHS: Final = WITHOUT_PATHS | {
     *("access", "faccessat", "getcwd", "lstat", "stat"),
     *("open", "openat", "unlink", "unlinkat"),
@@ -55,7 +56,7 @@ _WITH_PATHS: Final = WITHOUT_PATHS | {
     # Not all of fcntl(), because F_SETOWN makes the kernel send signals to any process.
     *(Only("fcntl", 1, command) for command in (fcntl.F_GETLK, fcntl.F_SETLK)),
 }
-"""The system calls of a sandbox in which SQLite opens files by name."""
+"""The system calls that are allowed in a sandbox in which SQLite opens files by name."""
 
 
 @frozen
@@ -82,7 +83,8 @@ class Allowance:
 
     @classmethod
     def for_sql(cls, limits: Limits) -> Allowance:
-        """Return the allowance of a session or a rehearsal, which gets a database's files as
+        """Return the allowance of a sandbox that runs a tenant's statements, or rehearses
+        migrations. It needs no access to the database's paths, because it gets the files as open
         descriptors."""
         return cls(
             limits.memory_bytes,
@@ -93,7 +95,8 @@ class Allowance:
 
 
 def enter(allowance: Allowance) -> socket.socket:
-    """Confine a spawned sandbox, and return the socket to its parent, which has been notified."""
+    """Confine this process, which was spawned as a sandbox, and tell its parent that it is ready.
+    Return the socket to the parent."""
     channel = socket.socket(fileno=sys.stdin.fileno())
     end_with(os.getppid())
     confine(allowance)
@@ -105,7 +108,7 @@ def confine(allowance: Allowance) -> None:
     """Confine this process for ever. Call it when everything is imported, and before any input is
     read. Only the three standard files stay open. Raises OSError."""
     os.closerange(_STANDARD_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
-    with suppress(OSError):  # if the machine runs out of memory, this process goes first
+    with suppress(OSError):  # If the machine runs out of memory, the kernel kills this first.
         Path("/proc/self/oom_score_adj").write_bytes(b"1000")
     _limit_resources(allowance)
     if landlock.abi() >= landlock.LEAST:
@@ -158,7 +161,8 @@ def _address_space() -> int:
 
 
 def _limit(kind: int, limit: int, grace: int = 0) -> None:
-    """Set the soft limit, and the hard one ``grace`` above it."""
+    """Set the soft resource limit ``kind`` to ``limit``, and the hard limit to ``limit + grace``.
+    Neither is set above the present hard limit."""
     _soft, hard = resource.getrlimit(kind)
     if hard == resource.RLIM_INFINITY or hard > limit + grace:
         hard = limit + grace

@@ -19,7 +19,8 @@ import seccompy
 
 
 class Only(NamedTuple):
-    """A system call that is allowed only if one of its arguments has this value."""
+    """A system call that is allowed only if its argument at the index ``argument`` equals
+    ``value``."""
 
     name: str
     argument: int
@@ -46,13 +47,14 @@ COMPUTE: Final[frozenset[Call]] = frozenset(
         *("rt_sigaction", "rt_sigprocmask", "rt_sigreturn"),
     }
 )
-"""What a Python process with one thread needs in order to compute, and to use the descriptors that
-it has. It cannot import a module any more."""
+"""The system calls that a Python process with one thread needs in order to compute, and to use the
+descriptors that it already has. They are not enough to import a module."""
 
 _NOT_ON_AARCH64: Final = frozenset(
     {"access", "dup2", "epoll_wait", "lstat", "open", "poll", "readlink", "stat", "unlink"}
 )
-"""Older calls that only x86-64 has. An allow-list names them beside their successors."""
+"""Older system calls that x86-64 has, and aarch64 lacks. An allow-list may name them together with
+their successors, and they are skipped on aarch64."""
 
 
 def _probe() -> bool:
@@ -80,7 +82,8 @@ def restrict(allowed: Iterable[Call]) -> None:
 
 @cache
 def compiled(allowed: frozenset[Call]) -> seccompy.Filter:
-    """The filter for :func:`restrict`. A fork server calls this, to save its children the work."""
+    """Return the compiled seccomp filter that allows only these calls. The result is cached, so a
+    fork server calls this in advance to save its children the work."""
     rules = seccompy.Filter(seccompy.Action.ERRNO | errno.EPERM, flags=seccompy.FilterFlag.TSYNC)
     for call in allowed:
         if isinstance(call, Only):

@@ -1,4 +1,4 @@
-"""The one way to start a sandbox, which then calls
+"""Starts sandbox processes. Every sandbox is started here, and then confines itself with
 :func:`runtime.common.confinement.limits.enter`."""
 
 from __future__ import annotations
@@ -12,11 +12,13 @@ from runtime.common.machine import priority
 from runtime.common.machine.loading import same_release
 
 BUFFER: Final = 4 << 20
-"""The size of a socket's buffer in each direction, in bytes. The system may allow less."""
+"""The buffer size to request for each direction of the socket to a sandbox, in bytes. The kernel
+may grant less."""
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
-    """Return the two ends of a blocking socket to a sandbox."""
+    """Return a pair of connected, blocking sockets with large buffers: one for the parent, and one
+    for its sandbox."""
     ours, theirs = socket.socketpair()
     # Use large buffers, because one side has to wait for the other each time a buffer is full.
     for end in (ours, theirs):
@@ -37,8 +39,8 @@ def spawn(
     loop, or in a thread that waits for the process. trio's own threads end after ten idle seconds.
 
     Args:
-        forks: It is a fork server, whose children work for many databases. It inherits our standard
-            error, which it has to close before it sees anything of a tenant.
+        forks: Whether the process is a fork server, whose children work for many databases. If so,
+            it inherits our standard error, which it must close before it sees a tenant's data.
         variables: Additions to its environment. Of the node's variables, it has only those that the
             interpreter may need in order to start.
     """
@@ -62,7 +64,8 @@ def spawn(
         except BaseException:
             ours.close()
             raise
-    # It works for tenants, so it gets no higher priority than the databases of others.
+    # A sandbox works for a tenant, so it must not have a higher priority than other tenants'
+    # rqlited processes.
     lower = priority.lower_each if forks else priority.lower
     lower(process.pid, priority.RQLITED)
     return process, ours

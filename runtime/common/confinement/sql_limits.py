@@ -27,16 +27,19 @@ class Limits(Struct, frozen=True):
     keep_free: int = 0
     """The space that temporary files must leave free on their disk."""
     largest_incremental: int = 0
-    """A larger write-ahead log gets a snapshot that copies the whole database; 0 means never."""
+    """The size of the largest write-ahead log for which rqlited takes an incremental Raft snapshot.
+    With a larger one, the snapshot copies the whole database. 0 means no limit."""
 
     @property
     def cache_bytes(self) -> int:
-        """The most that the page caches of one database get in addition to ``memory_bytes``."""
+        """The most memory that the SQLite page caches of one database may get in addition to
+        ``memory_bytes``."""
         return self.memory_bytes // 4
 
     @property
     def worker_cache_bytes(self) -> int:
-        """The most that the page caches of all databases get together."""
+        """The most additional memory that the SQLite page caches of all databases in one worker may
+        get together."""
         return self.memory_bytes // 2
 
     @property

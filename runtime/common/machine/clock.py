@@ -25,16 +25,18 @@ from typing import Final, NamedTuple
 
 
 class Estimate(NamedTuple):
-    """What a node knows of the cluster's time. It is valid in all processes of the machine, however
-    late they receive it."""
+    """A node's estimate of the cluster's time. It is expressed as the time at which the machine
+    booted, so it is valid in all processes of the machine, however late they receive it."""
 
     agreed: bool = True
     """Whether a majority of the nodes' clocks has confirmed the time."""
     boot: int = 0
-    """When this machine was started, in Unix nanoseconds: by the cluster's time if that is agreed,
-    and otherwise by the latest clock that the node has read. 0 stands for the wall clock."""
+    """When this machine booted, in Unix nanoseconds. If the time is ``agreed``, this is by the
+    cluster's time, and otherwise by the node clock that is furthest ahead. 0 means that the
+    machine's wall clock is used instead."""
     awaited: bool = False
-    """Whether the node has just started, so that writes wait for an agreement."""
+    """Whether writes should wait until the cluster's time is agreed. That is so only just after the
+    node has started."""
 
 
 def _uptime_ns() -> int:
@@ -66,13 +68,13 @@ class Clock:
 
 _OF_THE_PROCESS: Final = Clock()
 CURRENT: Final = ContextVar("clock", default=_OF_THE_PROCESS)
-"""The clocks that the functions of this module read. To run several nodes in one process, set this
-in the first task of each."""
+"""The :class:`Clock` that the functions of this module read. To run several nodes in one process,
+set this variable in the first task of each node."""
 
 
 def microseconds() -> int:
-    """Return the time since this machine was started, including the time in which it was suspended.
-    It is the same in all processes."""
+    """Return the microseconds since this machine booted, including the time in which it was
+    suspended. The value is the same in all processes."""
     return CURRENT.get().uptime_ns() // 1_000
 
 
@@ -83,8 +85,8 @@ for all nodes of a process, and a simulation replaces it for all of them."""
 
 
 def suspended() -> float:
-    """Return for how many seconds this machine has been suspended since its start, or a little
-    less."""
+    """Return for how many seconds this machine has been suspended since it booted. The result may
+    be slightly too low."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
 
 
@@ -114,8 +116,9 @@ def now() -> float:
 
 
 def earliest_ns() -> int:
-    """Return a time that has certainly come, in Unix nanoseconds. It is 0 until the cluster's time
-    is agreed, so that nothing expires by one machine's clock."""
+    """Return a lower bound on the present time, in Unix nanoseconds, for deciding what has expired.
+    It is the cluster's time once that is agreed, and 0 before, so that one machine's wrong clock
+    makes nothing expire."""
     return CURRENT.get().earliest_ns()
 
 
@@ -125,12 +128,14 @@ def earliest() -> float:
 
 
 def latest() -> float:
-    """Return the cluster's time in Unix seconds. Until one is agreed, return the latest of the
-    nodes' clocks, because what is dated too early would expire as soon as the time is known."""
+    """Return the cluster's time in Unix seconds. Until that is agreed, return the time of the node
+    clock that is furthest ahead, because data with too early a timestamp would expire as soon as
+    the true time is known."""
     return CURRENT.get().latest_ns() / 1e9
 
 
 def file_age(changed: float) -> float:
-    """Return the least age in seconds of a file with this ``st_mtime`` or ``st_ctime``. The kernel
-    dates files by the wall clock, so a new one looks old to the cluster if that clock is behind."""
+    """Return a lower bound on the age, in seconds, of a file whose ``st_mtime`` or ``st_ctime`` is
+    ``changed``. The kernel dates files by the wall clock, so the cluster's time alone would make a
+    new file look old if that clock is behind."""
     return min(earliest(), wall()) - changed

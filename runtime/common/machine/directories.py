@@ -35,11 +35,13 @@ TEMPORARY: Final = "tmp"
 
 
 class DirectoryUnusable(Exception):
-    """The data directory cannot be used. The text is one line: the cause and what to do (R61)."""
+    """Raised if the data directory cannot be used. The message is one line with the cause and what
+    to do (R61)."""
 
 
 class WalState(NamedTuple):
-    """Changes with every write to a write-ahead log."""
+    """The size and modification time of a write-ahead log. Comparing two of these shows whether the
+    log was written in between."""
 
     size: int
     modified_ns: int
@@ -55,44 +57,50 @@ class ReplicaFiles:
 
     @classmethod
     def around(cls, database: Path) -> ReplicaFiles:
-        """Return the replica whose :attr:`database` is at this path."""
+        """Return the paths of the replica whose SQLite file is ``database``."""
         path = database.parent.parent
         return cls(path.parent.name, path.name, path)
 
     @cached_property
     def marker(self) -> Path:
+        """The file that names the database and the Raft node id to which this directory belongs."""
         return self.path / "marker"
 
     @property
     def run(self) -> Path:
-        """The process that was started here last; see :mod:`runtime.node.rqlited.orphans`."""
+        """The file that identifies the rqlited process that was last started for this replica; see
+        :mod:`runtime.node.rqlited.orphans`."""
         return self.path / "run.json"
 
     @property
     def seal(self) -> Path:
-        """Which file the last clean stop left; see :mod:`runtime.node.rqlited.sealed_files`."""
+        """The file that describes the database file as rqlited's last clean stop has left it; see
+        :mod:`runtime.node.rqlited.sealed_files`."""
         return self.path / "seal.json"
 
     @property
     def anchor(self) -> Path:
-        """Where the file last agreed with the log; see :mod:`runtime.common.pages.log_check`."""
+        """The file that records a Raft log entry up to which the database file was found to agree
+        with the log; see :mod:`runtime.common.pages.log_check`."""
         return self.path / "anchor.json"
 
     @property
     def compacted(self) -> Path:
-        """An empty file with the date that the log had after its last compaction; see
-        :mod:`runtime.node.history.remnants`."""
+        """An empty file whose modification time is the one that the Raft log had just after its
+        last compaction; see :mod:`runtime.node.history.remnants`."""
         return self.path / "compacted"
 
     @property
     def scrubbed(self) -> Path:
-        """A file with the number of the page at which the scrub continues, and with the time of its
-        last step; see :mod:`runtime.node.rqlited.monitors.scrub`."""
+        """The file that records the progress of the scrub, which verifies the pages in the
+        background: the number of the next page, and the time of the last step. See
+        :mod:`runtime.node.rqlited.monitors.scrub`."""
         return self.path / "scrubbed"
 
     @property
     def tls(self) -> Path:
-        """The database's TLS identity; see :mod:`runtime.node.rqlited.tls`."""
+        """The PEM file with the TLS certificate and key of the database's Raft group; see
+        :mod:`runtime.node.rqlited.tls`."""
         return self.path / "tls.pem"
 
     @property
@@ -114,7 +122,7 @@ class ReplicaFiles:
 
     @property
     def witness(self) -> Path:
-        """Names the last snapshot that was known to be complete and durable; see
+        """The file that names the last Raft snapshot that was known to be complete and durable; see
         :mod:`runtime.node.rqlited.verification`."""
         return self.path / "witness.json"
 
@@ -134,7 +142,8 @@ class ReplicaFiles:
 
     @property
     def retained(self) -> Path:
-        """A hard link to the database file of the last clean stop. It exists only during a wake."""
+        """A hard link to the database file that rqlited's last clean stop has left. It exists only
+        during a wake, so that the file can still be read while rqlited builds a new one."""
         return self.rqlite / "sealed.sqlite"
 
     @property
@@ -144,8 +153,9 @@ class ReplicaFiles:
 
     @property
     def restored_bytes(self) -> int:
-        """A byte count that grows while a start restores the snapshot to a scratch file, and
-        applies the log."""
+        """A measure of the progress of a starting rqlited: the size of the temporary file to which
+        it restores its snapshot, plus that of the write-ahead log, which grows as it applies the
+        Raft log."""
         return self.wal_bytes + sum(map(_size, self.rqlite.glob("rqlite-restore-*")))
 
     @cached_property
@@ -164,7 +174,7 @@ class ReplicaFiles:
 
     @cached_property
     def wal_index(self) -> Path:
-        """The index of that log, which SQLite's connections share."""
+        """The shared-memory index of SQLite's write-ahead log."""
         return self.rqlite / "db.sqlite-shm"
 
     @property
@@ -183,14 +193,15 @@ class ReplicaFiles:
 
     @property
     def wal_empty(self) -> bool:
-        """Whether the write-ahead log is empty or missing. A stopped replica can be sealed only if
-        this is true (P34)."""
+        """Whether the write-ahead log is empty or missing. Only then can a stopped replica be
+        sealed, which allows reading its file without rqlited (P34)."""
         return self.wal_bytes == 0
 
     @property
     def bytes_to_copy(self) -> int:
-        """Disk space that a new replica may need: the whole Raft log, and at its first snapshot
-        each page three times (in the WAL, the database and the snapshot)."""
+        """The disk space that a new replica of this database may need on another node: the whole
+        Raft log, and at its first snapshot each page three times (in the WAL, the database and the
+        snapshot)."""
         return self.raft_log_bytes + 3 * self.file_bytes
 
     def drop_database(self) -> None:
@@ -203,7 +214,8 @@ class ReplicaFiles:
 
 @frozen
 class Aside:
-    """A replica that was set aside at ``since`` (Unix seconds)."""
+    """A replica that its node no longer needs, and has moved into the database's history directory
+    in place of deleting it. ``since`` is the time of the move, in Unix seconds."""
 
     files: ReplicaFiles
     since: int
@@ -228,7 +240,8 @@ class Directories:
         """The directory in which transactions create their temporary files. Those have no names, so
         it stays empty."""
         self.moves = 0
-        """How many replicas this object has set aside."""
+        """A counter that grows whenever a replica is set aside, so that a poll can notice the
+        change."""
 
     def prepare(self) -> None:
         """Make the data directory, and check that it can be written. No other user of the machine
@@ -259,15 +272,16 @@ class Directories:
         return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
 
     def prebuilt(self, incarnation: str) -> Path:
-        """Return the directory of a database's :mod:`runtime.node.history.prebuilds`."""
+        """Return the directory in which a database's file is built in advance of an import, fork,
+        restore or undrop; see :mod:`runtime.node.history.prebuilds`."""
         return self.history_scratch / incarnation
 
     def create(
         self, name: str, incarnation: str, node_id: str, generation: int = 1
     ) -> ReplicaFiles:
-        """Create a replica's directory and marker. ``node_id`` includes the join stamp, so a
-        replica that rejoined does not match an older marker (P54). The caller must call
-        :func:`make_durable` before rqlited starts."""
+        """Create a replica's directory and its marker file. ``node_id`` is the Raft node id, which
+        changes when a replica joins again, so that it does not match an older marker (P54). The
+        caller must call :func:`make_durable` before rqlited starts."""
         files = self.replica(name, incarnation)
         files.rqlite.mkdir(parents=True, exist_ok=True)
         fields = {"incarnation": incarnation, "node_id": node_id, "generation": generation}
@@ -277,8 +291,8 @@ class Directories:
         return files
 
     def generation(self, files: ReplicaFiles) -> int | None:
-        """Return the generation whose Raft state a directory has, or None if the directory has no
-        valid marker."""
+        """Return the generation in a replica's marker, which says to which of the database's
+        successive Raft groups its files belong. Return None if there is no valid marker."""
         number = (_marker(files.marker, files.incarnation) or {}).get("generation")
         return number if isinstance(number, int) else None
 
@@ -294,7 +308,8 @@ class Directories:
         return size > 0 and marker is not None and node_id in (None, marker.get("node_id"))
 
     def replicas(self) -> Iterator[ReplicaFiles]:
-        """Yield every replica directory. Other entries are not ours, and are ignored."""
+        """Yield the paths of every replica in the data directory. Entries that cannot be a
+        replica's directory are ignored."""
         return (self.replica(name, incarnation) for name, incarnation, _ in self._walk())
 
     def _walk(self) -> Iterator[tuple[str, str, str]]:
@@ -331,9 +346,10 @@ class Directories:
         ]
 
     def set_aside(self, files: ReplicaFiles, *, durable: bool = True) -> Path | None:
-        """Move a replica's directory into that of its history, under the time of the move. Returns
-        None if there is no such directory. Without ``durable``, the directories above its new place
-        are not synced, so a power cut may lose the replica."""
+        """Move a replica's directory into its database's history directory, below a name that
+        begins with the present time. Return the new path, or None if the replica has no directory.
+        Without ``durable``, the new parent directories are not synced, so a power cut may lose the
+        replica."""
         if not files.path.exists():
             return None
         aside = self.histories / files.incarnation / _ASIDE
@@ -345,11 +361,12 @@ class Directories:
         files.path.rename(target)
         self.moves += 1
         sync_directory(target.parent)
-        _left(files)
+        _tidy_parent(files)
         return target
 
     def aside(self, incarnation: str = "*") -> list[Aside]:
-        """The replicas that were set aside. By default it lists every history's directory."""
+        """Return the replicas that :meth:`set_aside` has moved, for one incarnation or by default
+        for all databases."""
         return [
             Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
             for path in matching(self.histories, f"{incarnation}/{_ASIDE}/*/*")
@@ -357,17 +374,19 @@ class Directories:
         ]
 
     def delete(self, files: ReplicaFiles) -> None:
-        """Durably delete a stopped replica's directory, if it is there. The marker goes last, so
-        that what a crash leaves is still found."""
+        """Durably delete a stopped replica's directory, if it exists. rqlited's files are deleted
+        before the marker, so that after a crash the remains are still recognized as a replica."""
         if files.path.exists():
             with suppress(FileNotFoundError):
                 shutil.rmtree(files.rqlite)
             shutil.rmtree(files.path)
-            _left(files)
+            _tidy_parent(files)
             sync_directory(self.data_dir)
 
 
-def _left(files: ReplicaFiles) -> None:
+def _tidy_parent(files: ReplicaFiles) -> None:
+    """Tidy up after a replica's directory was moved or deleted: remove its parent if that is empty
+    now, and otherwise sync it."""
     try:
         # This removes the directory of the name, if this was its last incarnation.
         files.path.parent.rmdir()
@@ -393,7 +412,8 @@ def _exists(file: str) -> bool:
 
 
 def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
-    """The fields of a replica's marker; None if it is missing, torn or that of another one."""
+    """Return the fields of a replica's marker file, or None if the file is missing, is damaged, or
+    names another incarnation."""
     try:
         with open(path, "rb", buffering=0) as file:  # noqa: PTH123
             marker: Any = json.loads(file.read())
@@ -406,8 +426,8 @@ def _marker(path: Path | str, incarnation: str) -> dict[str, Any] | None:
 
 
 def matching(directory: Path, pattern: str) -> list[Path]:
-    """``directory.glob(pattern)`` for a tree that changes meanwhile. Before Python 3.13,
-    ``Path.glob`` raises FileNotFoundError if a directory is deleted during the search."""
+    """Like ``directory.glob(pattern)``, but safe while the tree is being changed. Before Python
+    3.13, ``Path.glob`` raises FileNotFoundError if a directory is deleted during the search."""
     names = glob.iglob(pattern, root_dir=directory, recursive=True, include_hidden=True)  # noqa: PTH207
     return [directory / name for name in names]
 
@@ -422,7 +442,7 @@ def write_atomic(path: Path, data: bytes, *, durable: bool = True, private: bool
     if private:
         # Delete an old draft, because an existing file would keep its mode.
         draft.unlink(missing_ok=True)
-    with open(draft, "wb", opener=_private if private else None) as file:
+    with open(draft, "wb", opener=_open_private if private else None) as file:
         file.write(data)
         if durable:
             file.flush()
@@ -432,14 +452,14 @@ def write_atomic(path: Path, data: bytes, *, durable: bool = True, private: bool
         sync_directory(path.parent)
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
 def make_durable(files: ReplicaFiles) -> None:
-    """Force a replica's marker and the names that lead to it to the disk.
-    Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
-    its marker is missing (P54)."""
+    """Sync a replica's marker file and the directories above it. Otherwise a power cut could leave
+    acknowledged writes in a directory on which rqlited may not be restarted, because its marker is
+    missing (P54)."""
     sync_file(files.marker)
     for directory in (files.path, files.path.parent, files.path.parent.parent):
         sync_directory(directory)
@@ -461,8 +481,8 @@ def sync_directory(path: Path) -> None:
 
 
 def sync_foreign_directory(path: Path) -> None:
-    """Sync a directory that may not be Torpor's own, unless this user may not read it, or its file
-    system is read-only. Raises OSError."""
+    """Sync a directory that may belong to somebody else. Do nothing if this user may not read it,
+    or if its file system is read-only or cannot sync it. Raises OSError for other errors."""
     try:
         sync_directory(path)
     except OSError as error:
@@ -471,8 +491,9 @@ def sync_foreign_directory(path: Path) -> None:
 
 
 def make_directory(path: Path, mode: int = 0o777) -> None:
-    """Create a directory and its missing parents durably. Its name is synced even if it exists,
-    because whoever created it may not have done that. Raises OSError."""
+    """Durably create a directory and its missing parents. Its entry in its parent is synced even if
+    the directory exists already, because whoever created it may not have done that. Raises
+    OSError."""
     if not path.parent.exists():
         make_directory(path.parent)
     path.mkdir(mode, exist_ok=True)

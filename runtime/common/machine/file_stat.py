@@ -23,16 +23,17 @@ class FileStat:
 
     @classmethod
     def of(cls, path: str) -> FileStat:
-        found = os.stat(path)  # noqa: PTH116 (this is on the path of every read)
-        return cls(found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
+        stat = os.stat(path)  # noqa: PTH116 (this is on the path of every read)
+        return cls(stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns)
 
 
 def is_sealed(path: str, stat: tuple[int, ...]) -> bool:
-    """Whether the database at ``path`` has this ``stat``, and an empty write-ahead log. A stat of
-    three numbers omits ``changed``, for a file whose other hard link is about to be deleted."""
+    """Return whether the database at ``path`` still has this ``stat`` (the fields of
+    :class:`FileStat`), and its write-ahead log is empty or missing. ``stat`` may omit the last
+    field, the ctime, which changes when another hard link to the file is deleted."""
     try:
-        found = astuple(FileStat.of(path))
-        same = tuple(stat) in (found, found[:3])
+        current = astuple(FileStat.of(path))
+        same = tuple(stat) in (current, current[:3])
     except OSError:
         return False
     try:

@@ -15,14 +15,15 @@ from pathlib import Path
 from typing import Final
 
 CLOSE_WRITE: Final = 0x8
-"""A process has closed the file, which it had opened for writing."""
+"""The event that a process has closed a file which it had opened for writing."""
 _OVERFLOW: Final = 0x4000
-"""The kernel has dropped events, which may have been those of any watch."""
+"""The event that the kernel's queue has overflowed, so that events of any watch may have been
+lost."""
 _UNMOUNT: Final = 0x2000
 _MOVE_SELF: Final = 0x800
 _DELETE_SELF: Final = 0x400
 GONE: Final = _MOVE_SELF | _DELETE_SELF | _UNMOUNT | _OVERFLOW
-"""The directory may no longer be at its path."""
+"""The mask of the events after which a watched directory may no longer be at its path."""
 _MODIFY: Final = 0x2
 _ATTRIB: Final = 0x4
 _OPEN: Final = 0x20
@@ -30,10 +31,12 @@ _MOVE: Final = 0xC0
 _CREATE: Final = 0x100
 _DELETE: Final = 0x200
 TOUCHED: Final = GONE | _MODIFY | _ATTRIB | _OPEN | _MOVE | _CREATE | _DELETE
-"""The directory is :data:`GONE`, or an entry was opened, changed, moved, created or deleted."""
+"""The mask of the events in :data:`GONE`, and of those for an entry of the watched directory that
+was opened, changed, moved, created or deleted."""
 
 _EVENT: Final = struct.Struct("=iI4xI")
-"""The watch descriptor and the mask of an event, and the length of the name that follows it."""
+"""The header of an inotify event: its watch descriptor, its mask, and the length of the name that
+follows."""
 _READ_BYTES: Final = 1 << 14
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 _watches: Final[dict[int, list[Watch]]] = {}
@@ -68,7 +71,8 @@ class Watch:
 
 
 def dispatch() -> None:
-    """Pass the queued events to their watches. Without events, this takes one system call."""
+    """Call the callback of each watch for which the kernel has queued an event. If there are no
+    events, this takes one system call."""
     for descriptor, mask in _queued():
         for affected in [*_watches] if mask & _OVERFLOW else [descriptor]:
             # A callback may close watches.

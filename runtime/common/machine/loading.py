@@ -28,7 +28,8 @@ def uncollected() -> Generator[None]:
 
 @contextmanager
 def lean() -> Generator[None]:
-    """Like :func:`uncollected`, and also block unused optional modules for this process."""
+    """Like :func:`uncollected`, but also prevent this process from ever importing the optional
+    modules in :data:`_UNUSED`."""
     modules = cast("dict[str, Any]", sys.modules)
     modules.update(dict.fromkeys(_UNUSED))  # to Python, None is a module that is not installed
     with uncollected():

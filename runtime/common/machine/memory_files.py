@@ -8,13 +8,13 @@ from typing import Final
 
 _CLOSE_ON_EXEC: Final = 1
 _memfd_create: Final = ctypes.CDLL(None, use_errno=True).memfd_create
-"""Python has ``os.memfd_create`` only if it was built against glibc 2.27 or later, and
-conda-forge's 3.13 was not. So this calls the libc of the machine that runs it."""
+"""The C library's ``memfd_create``. Python has ``os.memfd_create`` only if it was built against
+glibc 2.27 or later, and conda-forge's Python 3.13 was not."""
 
 
 def create(name: str) -> int:
-    """Return the descriptor of a new, empty file, which no other program inherits. ``name`` only
-    shows in ``/proc``. Raises OSError."""
+    """Create an empty file in memory, and return its descriptor, which is closed on exec. ``name``
+    is only a label that appears in ``/proc``. Raises OSError."""
     descriptor: int = _memfd_create(name.encode(), _CLOSE_ON_EXEC)
     if descriptor < 0:
         number = ctypes.get_errno()

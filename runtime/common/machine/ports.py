@@ -18,7 +18,7 @@ from itertools import chain, count, islice
 from typing import Final
 
 Range = tuple[int, int]
-"""First and last port, both included."""
+"""The first and the last port of a range, both included."""
 
 LOOPBACK: Final = "127.0.0.1"
 """The address that rqlited binds to. Other nodes reach it through
@@ -27,17 +27,18 @@ _SERVERS: Final = (10_000, 14_999)
 """The range from which :func:`free_port` chooses. It lies below the ports of outgoing connections
 (from 32768 on Linux), and below those that the settings give rqlited."""
 _CURSOR: Final = count(os.getpid() * 997)
-"""The position of the next port to try. Each process begins at a different place in the range, so
-that two rarely choose the same port."""
+"""A counter that gives the offset in :data:`_SERVERS` of the next port to try. Each process begins
+at a different offset, so that two rarely choose the same port."""
 
 
 class PortsExhausted(Exception):
-    """A range has no free port left. The text names the range and what to do (R61)."""
+    """Raised if a range of ports has no free one left. The message names the range, and says what
+    to do (R61)."""
 
 
 def can_bind(host: str, port: int) -> bool:
-    """Whether :func:`probe` finds the port free. Raises OSError if the address does not belong to
-    this machine."""
+    """Return whether a server could listen on this address and port now. Raises OSError if the
+    address does not belong to this machine."""
     try:
         probe(host, port)
     except OSError as error:
@@ -50,7 +51,7 @@ def can_bind(host: str, port: int) -> bool:
 def listen_error(error: OSError, host: str, setting: str) -> str:
     """Describe why binding ``host`` failed, and point the operator to ``setting`` (R61)."""
     if error.errno == errno.EADDRINUSE:
-        return f"the port is taken; stop its user, or set {setting}"
+        return f"the port is taken; stop the program that uses it, or set {setting}"
     causes = {
         errno.EADDRNOTAVAIL: f"this machine does not have the address {host}",
         errno.EACCES: "this port is for privileged users",
@@ -62,9 +63,9 @@ def listen_error(error: OSError, host: str, setting: str) -> str:
 
 
 def probe(host: str, port: int) -> None:
-    """Raises OSError if no server could listen there now. Uses SO_REUSEADDR, as Go's listener does.
-    So a connection in TIME_WAIT does not block the port, but a living listener on this address or
-    on the wildcard does."""
+    """Bind the port for a moment, and raise OSError if that fails. This uses SO_REUSEADDR, as Go's
+    listener does. So a connection in TIME_WAIT does not block the port, but a listener on this
+    address or on the wildcard address does."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -88,7 +89,8 @@ def free_port(host: str) -> int:
 
 class Ports:
     """Chooses the loopback ports of a node's rqlited processes, from two ranges that do not
-    overlap. ``seed`` tells this node's random choices from those of others on the machine."""
+    overlap. ``seed`` makes this node's random choices differ from those of other nodes on the same
+    machine."""
 
     def __init__(self, http: Range, raft: Range, seed: str) -> None:
         self._seed = seed
@@ -97,8 +99,8 @@ class Ports:
 
     @contextmanager
     def reserved(self, incarnation: str) -> Generator[tuple[int, int]]:
-        """An HTTP port and a Raft port that are free now, and that no other caller gets during the
-        block. Raises :class:`PortsExhausted`."""
+        """Yield an HTTP port and a Raft port that are free now, and that no other caller gets
+        during the ``with`` block. Raises :class:`PortsExhausted`."""
         choices = random.Random(f"{self._seed} {incarnation}")
         ports = self._choose("HTTP", choices), self._choose("Raft", choices)
         self._reserved.update(ports)

@@ -19,21 +19,22 @@ _SET_TIMER_SLACK: Final = 29  # This is an option of prctl().
 
 
 def set_timer_slack(seconds: float) -> None:
-    """Let the kernel end sleeps and timeouts of this thread, and of processes that it starts, so
-    much later. Wake-ups by I/O or by another thread are not delayed."""
+    """Allow the kernel to end the sleeps and timeouts of this thread, and of processes that it
+    starts, up to ``seconds`` late. Wake-ups by I/O or by another thread are not delayed."""
     ctypes.CDLL(None).prctl(_SET_TIMER_SLACK, ctypes.c_ulong(round(seconds * 1e9)))
 
 
 def lower(pid: int, steps: int) -> None:
-    """Put a session leader ``steps`` nice levels below this process. Ignores an exited process."""
+    """Lower the CPU priority of the process ``pid``, which must lead its own session, to ``steps``
+    nice levels below this process. Does nothing if it has exited."""
     _set_threads(pid, _nice(steps))
     _set_session(pid, _nice(steps))
 
 
 def lower_each(pid: int, steps: int) -> None:
-    """Like :func:`lower`, but leave the session's own priority alone. That suits a session whose
-    processes work for many databases: with autogroups, they would otherwise together get only as
-    much CPU time as one idle rqlited may take."""
+    """Like :func:`lower`, but do not lower the priority of the Linux session as a whole (its
+    autogroup). Use this if the session's processes work for many databases, which would otherwise
+    together get only the CPU share of a single rqlited."""
     _set_threads(pid, _nice(steps))
 
 

@@ -26,13 +26,14 @@ from attrs import frozen
 
 _KILL_S: Final = 5.0
 _EXIT_POLL_S: Final = 0.005
-"""An orphan is not our child, so its exit can only be detected by polling."""
+"""The seconds between two checks of whether killed processes have exited. They are not our
+children, so their exit can only be detected by polling."""
 
 
 @frozen
 class Identity:
-    """One process, for as long as the machine runs. ``started`` is a text that is equal only for
-    the same process."""
+    """Identifies one process, even if its pid is reused later. ``started`` consists of the id of
+    the machine's boot and the process's start time."""
 
     pid: int
     started: str
@@ -40,17 +41,18 @@ class Identity:
 
 @frozen
 class Resources:
-    """What a process uses."""
+    """The memory and CPU time that a process uses."""
 
     rss: int
     """Resident memory in bytes."""
     cpu: float
-    """Seconds of CPU time since its start."""
+    """The seconds of CPU time that the process has used since it started."""
 
 
 @frozen
 class StoppedThread:
-    """One continuous stop of a thread. Two samples are equal only if it has not run in between."""
+    """A sample of a thread that a signal or a debugger has stopped. Two samples are equal only if
+    the thread has not run in between."""
 
     thread: int
     number: int
@@ -69,8 +71,9 @@ def kill_at_eof(reading: int, pid: int) -> None:
 
 
 def prefer_oom_kill(pid: int) -> None:
-    """Make a memory shortage kill this process, before the node, instead of failing an allocation:
-    a statement that fails on one replica only makes them diverge (P37)."""
+    """Arrange that a shortage of memory kills the process ``pid``, in preference to the node, and
+    does not just fail one of its allocations. A statement that failed on only one replica would
+    make the replicas diverge (P37)."""
     with contextlib.suppress(OSError):
         for limit in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
             _soft, hard = resource.prlimit(pid, limit)
@@ -102,13 +105,14 @@ def identity(pid: int) -> Identity | None:
 
 
 def alive(who: Identity) -> bool:
-    """Whether this very process still runs."""
+    """Return whether this process is still running. Another process with the same pid does not
+    count."""
     return identity(who.pid) == who
 
 
 def command(pid: int) -> tuple[str, ...]:
-    """The argument vector of a process. Empty if the process has exited, a zombie, or not visible
-    to this user."""
+    """Return the command line of a process. It is empty if the process has exited, is a zombie, or
+    is not visible to this user."""
     try:
         return tuple(psutil.Process(pid).cmdline())
     except psutil.Error:
@@ -118,12 +122,12 @@ def command(pid: int) -> tuple[str, ...]:
 def find(argv0: str) -> tuple[tuple[Identity, tuple[str, ...]], ...]:
     """All living processes that were started as ``argv0`` and that this user can see, each with its
     argument vector."""
-    found: list[tuple[Identity, tuple[str, ...]]] = []
+    matches: list[tuple[Identity, tuple[str, ...]]] = []
     for pid in psutil.pids():
         argv = command(pid)
         if argv and argv[0] == argv0 and (who := identity(pid)) is not None:
-            found.append((who, argv))
-    return tuple(found)
+            matches.append((who, argv))
+    return tuple(matches)
 
 
 def send(who: Identity, number: signal.Signals) -> bool:
@@ -139,7 +143,7 @@ def send(who: Identity, number: signal.Signals) -> bool:
 
 
 def resources(pid: int) -> Resources | None:
-    """What a process uses now; None if it has exited."""
+    """Return the memory and CPU time that a process uses, or None if it has exited."""
     try:
         process = psutil.Process(pid)
         with process.oneshot():
@@ -151,29 +155,30 @@ def resources(pid: int) -> Resources | None:
 
 def stopped_threads(pid: int) -> frozenset[StoppedThread]:
     """Return the threads that are stopped by a signal or a debugger."""
-    found: set[StoppedThread] = set()
+    stopped: set[StoppedThread] = set()
     with contextlib.suppress(OSError):  # The process or one of its threads may have just ended.
         for thread in Path(f"/proc/{pid}/task").iterdir():
             state = thread.joinpath("stat").read_bytes().rpartition(b")")[2].split()[0]
             if state in (b"T", b"t"):
                 lines = thread.joinpath("status").read_text().splitlines()
                 switches = [int(line.split()[1]) for line in lines if "ctxt_switches" in line]
-                found.add(StoppedThread(int(thread.name), sum(switches)))
-    return frozenset(found)
+                stopped.add(StoppedThread(int(thread.name), sum(switches)))
+    return frozenset(stopped)
 
 
 async def kill_all(targets: Iterable[Identity]) -> tuple[Identity, ...]:
-    """SIGKILL processes that are not our children, and wait for them to exit. Returns those still
-    alive after :data:`_KILL_S` seconds (a hung disk); their directories must not be used."""
-    left = tuple(targets)
-    for who in left:
+    """Send SIGKILL to processes that are not our children, and wait for them to exit. Return those
+    that are still alive after :data:`_KILL_S` seconds, as on a hung disk. The caller must not use
+    the directories of those."""
+    remaining = tuple(targets)
+    for who in remaining:
         send(who, signal.SIGKILL)
     deadline = trio.current_time() + _KILL_S
-    left = tuple(who for who in left if alive(who))
-    while left and trio.current_time() < deadline:
+    remaining = tuple(who for who in remaining if alive(who))
+    while remaining and trio.current_time() < deadline:
         await trio.sleep(_EXIT_POLL_S)
-        left = tuple(who for who in left if alive(who))
-    return left
+        remaining = tuple(who for who in remaining if alive(who))
+    return remaining
 
 
 def anonymous_bytes(pid: int) -> int:

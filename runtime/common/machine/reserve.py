@@ -37,40 +37,46 @@ class DiskReserve:
     path: Path
     wanted: int
     is_needed_by: Callable[[str], bool] = lambda _incarnation: False
-    """Returns whether the database with this incarnation needs the reserve."""
+    """A function that returns whether the database with this incarnation may use the reserved
+    space, because it has no majority of healthy nodes."""
 
     def free(self) -> int:
-        """Bytes that this user may still write. Raises OSError."""
-        found = os.statvfs(self.path)
-        return found.f_bavail * found.f_frsize
+        """Return how many bytes this user may still write to the disk. Raises OSError."""
+        disk = os.statvfs(self.path)
+        return disk.f_bavail * disk.f_frsize
 
     def spare(self) -> int:
         """Bytes that are free beyond the reserve. Raises OSError."""
         return max(0, self.free() - self.wanted)
 
     def shortage(self) -> str:
-        """Return why writes must be rejected, or an empty string."""
+        """Return an error message if less than the reserve is free, so that writes must be
+        rejected. Otherwise return an empty string."""
         return self._below(self.wanted)
 
     def critical(self, incarnation: str) -> str:
-        """Return why this replica of a replicated database must be killed, or an empty string."""
+        """Return an error message if the disk is so full that the rqlited of this replicated
+        database must be killed. Otherwise return an empty string."""
         return self._below(self.wanted // (_RUN_PART if self.is_needed_by(incarnation) else 2))
 
     def exhausted(self) -> bool:
-        """Return whether not even a replica that needs the reserve may start."""
+        """Return whether the disk is so full that no replica may start, not even one that may use
+        the reserved space."""
         return bool(self._below(self.wanted // _START_PART))
 
     def restart_error(self, incarnation: str, size: int) -> str:
-        """Return why this replica of a replicated database must not start on its existing data, or
-        an empty string. ``size`` is the number of further bytes that the start takes."""
+        """Return an error message if the disk is too full to start rqlited on the existing files of
+        this replicated database, or else an empty string. ``size`` is how many more bytes the start
+        will write."""
         if self.shortage() and self.is_needed_by(incarnation):
             return self._below(self.wanted // _START_PART + size)
         return self.shortage()
 
     @contextmanager
     def guard(self, tasks: trio.Nursery, reserves: float = 2) -> Generator[None]:
-        """Interrupt a transfer of unknown size when less than so many times the reserve is free.
-        Raises OSError then."""
+        """Watch the disk during the ``with`` block, which receives data of unknown size. If the
+        free space falls below ``reserves`` times the reserve, cancel the block and raise
+        OSError."""
         transfer = trio.CancelScope()
         watching = trio.CancelScope()
 

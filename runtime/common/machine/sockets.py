@@ -16,8 +16,9 @@ _READ_BYTES: Final = 64 << 10
 
 
 class PromptStream(trio.abc.Stream):
-    """Wraps ``stream``, and raises the same errors. :meth:`send_all` is no checkpoint unless the
-    socket's buffer is full, so a loop that sends needs another one."""
+    """Wraps a trio socket stream so that it yields to other tasks less often, and raises the same
+    errors. :meth:`send_all` is a trio checkpoint only if the socket's buffer is full, so a loop
+    that sends needs a checkpoint of its own."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream

@@ -1,5 +1,5 @@
-"""Small files that a node keeps beside its store. If one is damaged or cannot be written, the node
-goes on without it."""
+"""Reads and writes small JSON files that a node keeps in its data directory, outside its metadata
+database. If such a file is damaged or cannot be written, the node goes on without it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ async def write(path: Path, value: object) -> None:
 
 
 class Durable:
-    """A file that has to outlast a loss of power. Its owner sets ``changed``."""
+    """A JSON file that is synced to the disk, so that it survives a power cut. Set ``changed`` to
+    make the next :meth:`store` write it."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

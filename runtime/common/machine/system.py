@@ -9,7 +9,7 @@ import sys
 
 
 def require_linux() -> None:
-    """Print one line and exit with status 2, unless this is Linux."""
+    """Print an error and exit with status 2, unless the operating system is Linux."""
     system = platform.system()
     if system != "Linux":
         sys.stderr.write(

@@ -41,5 +41,6 @@ async def run(
 
 
 def check_cancelled() -> None:
-    """Within the work of :func:`run`, raise :class:`trio.Cancelled` if its caller is cancelled."""
+    """Raise :class:`trio.Cancelled` if the task that has called :func:`run` was cancelled. Call
+    this from the function that runs in the thread."""
     CURRENT.get().check_cancelled()

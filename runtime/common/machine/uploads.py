@@ -20,11 +20,13 @@ from runtime.common.machine.directories import matching
 DIRECTORY: Final = ".uploads"
 """The name of the folder for uploads, in the data directory."""
 UPLOADED: Final = "uploaded"
-"""The file as the client has sent it."""
+"""The name of the file that the client has sent, within the directory of an import."""
 INNER: Final = "copy/inner"
-"""The inner file that a sandbox has built from that, in the only directory where it may write."""
+"""The relative path of the plain SQLite file that a sandbox builds from the upload. Its directory
+is the only one in which that sandbox may write."""
 BUILT: Final = "built"
-"""The outer file in which a second sandbox has stored its pages."""
+"""The name of the finished file for rqlited. A second sandbox builds it, by storing the pages of
+:data:`INNER` as rows (:mod:`runtime.common.pages.layout`)."""
 
 
 @contextmanager

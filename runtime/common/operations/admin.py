@@ -21,7 +21,8 @@ from runtime.common.operations.declaration import (
 )
 
 LONGEST_GRACE: Final = 365 * 86400
-"""Seconds for which tokens may outlive a rotation of the cluster secret."""
+"""The longest delay, in seconds, that an operator can set between a rotation of the cluster secret
+and the expiry of the older tokens."""
 
 Limit = Annotated[int, Meta(ge=-1, lt=2**62)]
 Idle = Annotated[float, Meta(ge=0.1, le=30 * 86400)] | Literal["never", "default"]
@@ -31,8 +32,9 @@ _NODE: Final = {"peer": "name-of-a-node"}
 
 
 class Whoami(Identity, frozen=True):
-    """The caller, and the cluster's `time` in Unix seconds, which is null while no majority of the
-    nodes' clocks confirms it. `key` is the key's id, and `app` is empty for an operator."""
+    """Describes the caller. `key` is the id of its API key, and `app` is empty for an operator.
+    `time` is the cluster's time in Unix seconds, or null while a majority of the nodes' clocks has
+    not confirmed it."""
 
     time: float | None = None
 
@@ -51,8 +53,8 @@ WHOAMI: Final = Operation(
 
 
 class Paged(OfApp, frozen=True, kw_only=True):
-    """`prefix` is of APP/NAME, or of NAME if there is an `app`. `cursor`: the last `next_cursor`.
-    A page has at most 250 names."""
+    """Selects a page of at most 250 databases. `prefix` is matched against the beginning of
+    APP/NAME, or of NAME if `app` is given. `cursor` is the `next_cursor` of the previous page."""
 
     prefix: Text = ""
     cursor: Text = ""
@@ -60,9 +62,10 @@ class Paged(OfApp, frozen=True, kw_only=True):
 
 
 class DatabaseInfo(Struct, frozen=True):
-    """A database. `size`: bytes. `last_used`: Unix seconds. `replicas`: those on nodes that are up,
-    of `replication_factor`. `health`: `degraded` if it lacks some, `unavailable` if most.
-    `max_size`: its own limit in bytes, or 0 if only `database.max_size` applies."""
+    """A database. `size` is in bytes, and `last_used` in Unix seconds. `replicas` counts its
+    replicas on nodes that are up, and `replication_factor` is how many it should have. `health` is
+    `degraded` if some are missing, and `unavailable` if most are. `max_size` is its own size limit
+    in bytes, or 0 if only the setting `database.max_size` applies."""
 
     app: str
     name: str
@@ -91,11 +94,12 @@ LIST_DATABASES: Final = Operation(
 
 
 KNOWN_DATABASES: Final = Operation(name="databases", access="node", takes=Paged)
-"""The databases as this node knows them, without a query to any other node."""
+"""Lists the databases as this node knows them, without querying any other node."""
 
 
 class Inspected(Struct, frozen=True):
-    """A database as the responding node sees it, with that node's last `decisions` about it."""
+    """A database as the responding node sees it. `decisions` lists that node's most recent
+    decisions about the database."""
 
     app: str
     name: str
@@ -119,8 +123,10 @@ INSPECT: Final = Operation(
 
 
 class Replicas(Struct, frozen=True):
-    """`members`: the `name` of each node, whether it `answers`, and its replica's `state`, `size`,
-    `error` and last `decisions`. `sealed_at`: the log index at which it hibernates."""
+    """The state of a database's replicas. Each entry of `members` has the `name` of a node, whether
+    that node `answers`, and its replica's `state`, `size`, `error` and most recent `decisions`. If
+    the database hibernates, `sealed_at` is the Raft log index at which its replicas have
+    stopped."""
 
     phase: str
     sealed_at: int | None
@@ -139,8 +145,10 @@ REPLICAS: Final = Operation(
 
 
 class SetDatabase(OneDatabase, frozen=True, kw_only=True):
-    """What is left out stays. `sleep_after`: seconds without a query. `replicas`: 1, 3 or 5.
-    `max_size`: bytes, at most `database.max_size`, or 0 for that setting."""
+    """Changes a database's settings. An omitted setting keeps its value. `sleep_after` is the
+    number of seconds without a query after which it hibernates. `replicas` is 1, 3 or 5. `max_size`
+    is its size limit in bytes, up to the nodes' setting `database.max_size`, or 0 to use that
+    setting."""
 
     sleep_after: Idle | UnsetType = UNSET
     max_size: Annotated[int, Meta(ge=0, le=1 << 50)] | UnsetType = UNSET
@@ -165,7 +173,8 @@ through only for a moment. Tests use it to hold a database in that state."""
 
 
 class Sleep(OfApp, frozen=True, kw_only=True):
-    """Either one database, or `all` of the cluster, which needs an operator key."""
+    """Selects what is to hibernate: either the database `name`, or with `all` every database of the
+    cluster. `all` needs an operator key."""
 
     name: Text = ""
     incarnation: Text = ""
@@ -181,7 +190,7 @@ SLEEP: Final = Operation(
     path="database/sleep",
     summary="Let a database hibernate now",
     example=_DATABASE,
-    needs_operator=lambda given: given.all,
+    needs_operator=lambda arguments: arguments.all,
 )
 
 
@@ -192,7 +201,7 @@ WAKE: Final = Operation(
     gives=Changed,
     changes=True,
     path="database/wake",
-    summary="Wake a database before its clients come",
+    summary="Wake a database now, so that its next query need not wait",
     example=_DATABASE,
 )
 
@@ -210,16 +219,18 @@ CANCEL: Final = Operation(
 
 
 DROP: Final = Operation(name="drop", access="any", takes=OneDatabase, gives=Changed, changes=True)
-"""This operation has no endpoint of its own. ``POST /v1/database/drop`` requests it, after it has
-checked that the key has the scope admin and opens the database."""
+"""Drops a database. This operation has no endpoint of its own. The gateway requests it for ``POST
+/v1/database/drop``, after it has checked that the key has the scope admin and may access the
+database."""
 
 
 # Keys and applications. Their handlers are in ``applications``.
 
 
 class CreateKey(OfApp, frozen=True, kw_only=True):
-    """`databases`: a name, or a pattern such as `t-*`. `expires`: Unix seconds, or 0 for never.
-    `name`: a label. A key of scope `operator` has no `app`, and only an operator creates one."""
+    """Describes the API key to create. `databases` is the name of the database that it may access,
+    or a pattern such as `t-*`. `expires` is in Unix seconds, or 0 for never. `name` is a label. A
+    key of scope `operator` has no `app`, and only an operator can create one."""
 
     scope: KeyScope = "write"
     databases: Text = "*"
@@ -229,7 +240,7 @@ class CreateKey(OfApp, frozen=True, kw_only=True):
 
 
 class KeyInfo(Struct, frozen=True):
-    """An API key, without its secret. `expires`: Unix seconds, or 0 for never."""
+    """An API key, without its secret. `expires` is in Unix seconds, or 0 if it never expires."""
 
     id: str
     name: str
@@ -242,7 +253,8 @@ class KeyInfo(Struct, frozen=True):
 
 
 class NewKey(KeyInfo, frozen=True):
-    """`key` is shown only this once. The nodes store its SHA-256."""
+    """A new API key. The secret text in `key` is shown only this once, because the nodes store only
+    its SHA-256."""
 
     key: str
     detail: str
@@ -257,12 +269,12 @@ CREATE_KEY: Final = Operation(
     path="key/create",
     summary="Create an API key",
     example={"scope": "read", "databases": "docs-example", "name": "example"},
-    needs_operator=lambda given: given.scope == "operator",
+    needs_operator=lambda arguments: arguments.scope == "operator",
 )
 
 
 class ListKeys(OfApp, frozen=True, kw_only=True):
-    """`cursor`: the `next_cursor` of the previous page."""
+    """Selects a page of API keys. `cursor` is the `next_cursor` of the previous page."""
 
     cursor: Text = ""
 
@@ -279,7 +291,8 @@ LIST_KEYS: Final = Operation(
 
 
 class RevokeKey(OfApp, frozen=True, kw_only=True):
-    """`id`: the eight hex digits in the middle of the key."""
+    """Selects the API key to revoke by its `id`, which is the eight hexadecimal digits in the
+    middle of the key's text."""
 
     id: Text
 
@@ -297,7 +310,8 @@ REVOKE_KEY: Final = Operation(
 
 
 class AppInfo(Struct, frozen=True):
-    """An application. A limit is 0 for none, and null if the nodes' settings apply."""
+    """An application, with the number of its `databases` and its limits. A limit is 0 if the
+    application is unlimited, and null if the nodes' settings apply."""
 
     app: str
     databases: int
@@ -318,8 +332,9 @@ LIST_APPS: Final = Operation(
 
 
 class SetLimits(Arguments, frozen=True, kw_only=True):
-    """`size`: bytes of all its databases. `rate`: requests a second in each gateway worker. 0 means
-    no limit, and -1 that of the nodes' settings. What is left out stays."""
+    """Changes an application's limits: the total `size` of its databases in bytes, the number of
+    its `databases`, and the `rate` of its requests per second in each gateway worker. 0 means no
+    limit, and -1 means that the nodes' settings apply. An omitted limit keeps its value."""
 
     app: Text
     size: Limit | UnsetType = UNSET
@@ -343,12 +358,13 @@ SET_LIMITS: Final = Operation(
 
 
 class NodeInfo(Struct, frozen=True):
-    """A node. `me`: it is the responding one. `databases`: of how many it is a member. `version`:
-    its release. `protocols`: the oldest and newest protocol version that it speaks. Both are empty
-    if it has sent no heartbeat since the responding node started.
-    `unhealthy`: `rqlited`, `disk`, `raft-ports` or `gateway-port` if it is up but cannot host
-    replicas; `hung-disk`, `slow-disk`, `cut-off`, `broken-link` or `unresponsive` if it is
-    degraded; or empty. `unhealthy_reason` says the same in words."""
+    """A node. `me` is true for the responding node. `databases` counts the databases of which it
+    has a replica. `version` is its release, and `protocols` the oldest and newest protocol version
+    that it speaks. Both are empty if it has sent no heartbeat since the responding node started.
+
+    `unhealthy` is `rqlited`, `disk`, `raft-ports` or `gateway-port` if the node is up but cannot
+    host replicas. It is `hung-disk`, `slow-disk`, `cut-off`, `broken-link` or `unresponsive` if the
+    node is degraded, and otherwise empty. `unhealthy_reason` says the same in words."""
 
     name: str
     peer: str
@@ -364,7 +380,8 @@ class NodeInfo(Struct, frozen=True):
 
 
 class Finding(Struct, frozen=True):
-    """Something that is wrong. `databases`: how many it affects. `since`: Unix seconds."""
+    """A problem in the cluster. `databases` is the number of databases that it affects, and `since`
+    is when it began, in Unix seconds."""
 
     severity: str
     kind: str
@@ -375,9 +392,11 @@ class Finding(Struct, frozen=True):
 
 
 class NodeBackup(Struct, frozen=True):
-    """One node's part in the backup; nothing is known of it unless it `responds`. `url` is empty if
-    it has no bucket. `lag_seconds`: null if unknown. `tested_at`: Unix seconds of its last restore
-    test since it started, or null. `skipped`: no test has failed, but one could not be made."""
+    """The state of one node's backup. If `responds` is false, only its `name` is known. `url` is
+    the node's bucket, or empty if it has none. `lag_seconds` is how far the backup is behind, or
+    null if that is unknown. `tested_at` is the time of the node's last restore test in Unix
+    seconds, or null if it has made none since it started. `skipped` is true if no test has failed,
+    but one could not be made."""
 
     name: str = ""
     responds: bool = False
@@ -389,17 +408,19 @@ class NodeBackup(Struct, frozen=True):
 
 
 class Backup(Struct, frozen=True):
-    """`waived`: an operator has accepted that the cluster has no backup."""
+    """The state of the backup on each node. `waived` is true if an operator has accepted that the
+    cluster has no backup."""
 
     waived: bool
     nodes: list[NodeBackup]
 
 
 class Status(Struct, frozen=True):
-    """The cluster's `problems`, worst first. `name`, `version` and `syncing` are those of the
-    responding node. `protocol`: the protocol version in use. `gateways`: the URL for clients of
-    each node, by peer id. It is null if the node does not respond, and empty if the node has a
-    certificate of your own, since it does not know by which name clients reach it."""
+    """The status of the cluster. `problems` lists the worst first. `name`, `version` and `syncing`
+    describe the responding node, and `protocol` is the protocol version in use. `gateways` maps
+    each node's peer id to its URL for clients. A URL is null if the node does not respond, and
+    empty if the node has a certificate of your own, since it then does not know by which name
+    clients reach it."""
 
     cluster: str
     name: str
@@ -436,8 +457,9 @@ LIST_NODES: Final = Operation(
 
 
 class NodeUsage(Struct, frozen=True):
-    """`machines`: the disk, memory and awake replicas of each node that responds, by its peer id.
-    `requests` and `awake` databases: one number for each `step_s` seconds, oldest first."""
+    """The cluster's resources and recent load. `machines` maps the peer id of each responding node
+    to its disk, memory and awake replicas. `requests` and `awake` are time series of the number of
+    requests and of awake databases, with one value for each `step_s` seconds, oldest first."""
 
     machines: dict[str, dict[str, float]]
     step_s: int
@@ -456,24 +478,28 @@ OVERVIEW: Final = Operation(
 
 
 NODE_STATUS: Final = Operation(name="status", access="node", takes=Arguments)
-"""The status, with only the problems that this node knows without a query to any other."""
+"""Returns this node's status. It lists only the problems that this node knows without querying any
+other."""
 
 
 PROBLEMS: Final = Operation(name="problems", access="node", takes=Arguments)
+"""Returns the problems of the whole cluster."""
 
 
 NAMES: Final = Operation(name="names", access="node", takes=Arguments)
+"""Returns the display name of each node, by its peer id."""
 
 
 FIGURES: Final = Operation(name="figures", access="node", takes=Arguments)
-"""The values of the metrics."""
+"""Returns the current values of this node's metrics."""
 
 
 # Nodes. Their handlers are in ``nodes``.
 
 
 class Decommission(Arguments, frozen=True, kw_only=True):
-    """`peer`: a node's name or peer id. `undo` cancels its decommissioning."""
+    """Selects the node whose replicas are to be moved to other nodes. `peer` is its name or peer
+    id. With `undo`, its decommissioning is cancelled instead."""
 
     peer: Text = ""
     undo: bool = False
@@ -492,8 +518,9 @@ DECOMMISSION: Final = Operation(
 
 
 class Retire(Arguments, frozen=True, kw_only=True):
-    """`peer`: a node's name or peer id. `force`: even if it is `running` and has replicas, or even
-    if it is the only one with some writes (`lose-writes`)."""
+    """Selects the node to remove from the cluster permanently. `peer` is its name or peer id. With
+    `force` set to `running`, it is removed even if it is up and has replicas. With `lose-writes`,
+    it is removed even if no other node has some of its writes."""
 
     peer: Text
     force: Literal["", "running", "lose-writes"] = ""
@@ -507,15 +534,17 @@ RETIRE: Final = Operation(
     changes=True,
     timeout_s=600.0,
     path="node/retire",
-    summary="Remove a node from the cluster for good",
+    summary="Remove a node from the cluster permanently",
     example=_NODE,
 )
-"""A forced retirement takes long, because it compares the logs of all of the node's replicas."""
+"""Removes a node from the cluster permanently. The timeout is long, because a forced retirement
+compares the Raft logs of all of the node's replicas."""
 
 
 class NodeCheck(Struct, frozen=True):
-    """If `safe` is true, any one node can be stopped. Otherwise `missing` says what to wait for.
-    `unprotected` counts the databases that have too few members to spare one."""
+    """If `safe` is true, any one node can be stopped now. Otherwise `missing` says what to wait
+    for. `unprotected` counts the databases that have too few replicas to keep a quorum without one
+    of them."""
 
     safe: bool
     missing: list[str]
@@ -531,7 +560,8 @@ CHECK_NODES: Final = Operation(
     path="node/check",
     summary="Whether any one node can be stopped now; wakes databases whose replicas are behind",
 )
-"""Its handler is in ``redundancy``."""
+"""Checks whether any one node can be stopped now. The handler is in
+:mod:`runtime.node.admin.redundancy`."""
 
 
 FINALIZE_UPGRADE: Final = Operation(
@@ -546,7 +576,7 @@ FINALIZE_UPGRADE: Final = Operation(
 
 
 class Restarted(Struct, frozen=True):
-    """So many `workers` are new."""
+    """`workers` is the number of new gateway worker processes that have replaced the old ones."""
 
     workers: int
 
@@ -563,16 +593,18 @@ RESTART_GATEWAY: Final = Operation(
 
 
 LOCAL_GATEWAY: Final = Operation(name="gateway", access="node", takes=Arguments)
-"""What a command on this machine needs in order to send SQL to the node's gateway."""
+"""Returns what a command on this machine needs in order to connect to the node's gateway and send
+it SQL."""
 
 
 class JoinToken(Arguments, frozen=True, kw_only=True):
     lifetime: Annotated[float, Meta(ge=1, le=30 * 86400)]
-    """Seconds."""
+    """For how many seconds the token is valid."""
 
 
 JOIN_TOKEN: Final = Operation(name="join token", access="node", takes=JoinToken, changes=True)
-"""This has no endpoint, because a join token yields the cluster secret, which opens more than an
+"""Creates a token with which a new machine can join the cluster. This operation has no HTTP
+endpoint, because a join token can be exchanged for the cluster secret, which grants more than an
 operator key does."""
 
 
@@ -580,18 +612,20 @@ operator key does."""
 
 
 class RotateSecret(Arguments, frozen=True, kw_only=True):
-    """`end_tokens`: seconds after which the tokens that were issued so far end; null: they stay
-    valid. `trust`: the nodes that have joined after a retirement, and shall get the new secret."""
+    """Options for replacing the cluster secret. The tokens that were issued so far expire after
+    `end_tokens` seconds, or stay valid if that is null. A node that has joined after another was
+    retired gets the new secret only if `trust` names it."""
 
     end_tokens: Annotated[float, Meta(ge=0, le=LONGEST_GRACE)] | None = None
     trust: tuple[Text, ...] = ()
 
 
 class Rotation(Changed, frozen=True):
-    """The cluster secret was rotated `number` times. The nodes in `lacking` do not have the current
-    one yet, and `awake` databases still run with an older one. `tokens_until`: Unix seconds at
-    which older tokens end, or null if no end is pending. `remaining`: what an older secret still
-    opens."""
+    """The progress of replacing the cluster secret, which was rotated `number` times so far.
+    `lacking` names the nodes that do not have the current secret yet, and `awake` counts the
+    databases that still run with an older one. `tokens_until` is when older tokens expire, in Unix
+    seconds, or null if no expiry is pending. `remaining` describes what an older secret still gives
+    access to."""
 
     number: int
     lacking: list[str]
@@ -616,8 +650,9 @@ ROTATE_SECRET: Final = Operation(
 
 
 class ReadAudit(Arguments, frozen=True, kw_only=True):
-    """Only entries about this `app`, or by the `key` with this id. `cursor`: the last
-    `next_cursor`. A page has at most 250 entries."""
+    """Selects a page of at most 250 entries of the audit log. `app` selects the entries about that
+    application, and `key` those of the API key with that id. `cursor` is the `next_cursor` of the
+    previous page."""
 
     app: Text = ""
     key: Text = ""
@@ -626,10 +661,11 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
 
 
 class AuditEntry(Struct, frozen=True):
-    """A change, an access to data, or an attempt. `time`: Unix seconds, when the `node` logged it.
-    `key`: the caller's key id, or `local`. `app`: the application that it concerns. `outcome`:
-    `ok`, `unknown`, or a problem type. `address`: the IP address from which the connection came,
-    which may be a proxy's. `count`: how many equal events the entry stands for."""
+    """An entry of the audit log: a change, an access to data, or an attempt at either. `time` is
+    when the `node` logged it, in Unix seconds. `key` is the id of the caller's API key, or `local`
+    for a command on the node. `app` is the application that the entry concerns. `outcome` is `ok`,
+    `unknown`, or a problem type. `address` is the IP address from which the connection came, which
+    may be a proxy's. `count` is the number of equal events that the entry stands for."""
 
     time: float
     node: str
@@ -645,8 +681,9 @@ class AuditEntry(Struct, frozen=True):
 
 
 class AuditPage(Struct, frozen=True):
-    """Entries, newest first. `missing`: the nodes that did not respond, whose entries are here
-    only as far as the bucket has them, and `the bucket` if that could not be read."""
+    """A page of the audit log, newest first. `missing` names the nodes that did not respond, whose
+    entries are included only as far as the backup's bucket has them. It also contains `the bucket`
+    if the bucket could not be read."""
 
     entries: list[AuditEntry]
     missing: list[str]

@@ -7,7 +7,7 @@ the request on the control socket and the entry in the audit log all derive from
 :class:`Operation`. The method that runs it is marked with
 :func:`runtime.node.services.service.handles`.
 
-Gateway workers load all declarations, so those import only this module.
+Gateway workers load all files of declarations, so those files import only this module.
 The docstrings of arguments and results appear in the OpenAPI document.
 """
 
@@ -21,7 +21,7 @@ from msgspec import Meta, Struct
 
 PREFIX: Final = "/v1/admin/"
 LOCAL: Final = "local"
-"""The key id of whoever can open a node's control socket."""
+"""The key id that stands for a caller on the node's control socket, who needs no API key."""
 PAGE: Final = 250
 """The most names or entries in one response of a listing."""
 COPY_S: Final = 3600.0
@@ -52,12 +52,14 @@ Name = Annotated[
         }
     ),
 ]
-"""This only describes a name. :mod:`runtime.common.requests.calls` checks it."""
+"""The name of a database. The pattern is only for the OpenAPI document: names are validated by
+:mod:`runtime.common.requests.calls`."""
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 
 
 class Typed(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """Bytes as ``base64``. In an argument also an infinite number, as ``real``."""
+    """An SQL value that JSON cannot express: a blob as ``base64``, or, in a statement's argument,
+    an infinite number as ``real``. Exactly one of the two must be given."""
 
     base64: bytes | msgspec.UnsetType = msgspec.UNSET
     real: Literal["Infinity", "-Infinity"] | msgspec.UnsetType = msgspec.UNSET
@@ -72,9 +74,9 @@ BigIntegers = Literal["number", "text"]
 
 
 class Rejected(Exception):
-    """The request cannot be done. The text is one line that names the cause. ``problem`` is its
-    type in :mod:`runtime.common.requests.problems`, and ``limit`` names the limit of
-    ``too-large``."""
+    """Raised if the node cannot or will not perform an operation. The message is one line that
+    names the cause. ``problem`` is a type of :mod:`runtime.common.requests.problems`. If that is
+    ``too-large``, ``limit`` names the limit that was exceeded."""
 
     def __init__(self, detail: str, problem: str = "rejected", *, limit: str = "") -> None:
         super().__init__(detail)
@@ -86,25 +88,27 @@ class Rejected(Exception):
 
 
 class Arguments(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """No arguments."""
+    """This operation takes no arguments."""
 
 
 class OfApp(Arguments, frozen=True, kw_only=True):
-    """`app` defaults to the key's application. For an operator it defaults to all."""
+    """`app` names the application. It defaults to the key's own, and for an operator key to all
+    applications."""
 
     app: Text = ""
 
 
 class OneDatabase(OfApp, frozen=True, kw_only=True):
-    """A database. `app` defaults to the key's application. `incarnation` chooses one of two
-    databases that have the same name after a split."""
+    """Selects the database `name` of the application `app`, which defaults to the key's own.
+    `incarnation` is the database's unique id. It is needed only if two databases have got the same
+    name, as after a split of the cluster."""
 
     name: Text
     incarnation: Text = ""
 
 
 class Named(Struct, frozen=True, forbid_unknown_fields=True):
-    """The name of a database."""
+    """Selects a database of the key's application by its name."""
 
     database: Name
 
@@ -114,12 +118,14 @@ class Target(Struct, frozen=True):
 
     app: Text
     incarnation: Text = ""
-    """The database that has the name, by the directory's answer to the gateway."""
+    """The unique id of the database, as the gateway has looked it up by its name in the node's
+    directory."""
     idempotency_key: Text = ""
 
 
 class Identity(Struct, frozen=True):
-    """The caller. `key`: its id. `app` is empty for an operator."""
+    """The caller of an operation. `key` is the id of its API key, and `databases` a pattern for the
+    databases that it may access. `app` is empty for an operator."""
 
     key: str
     app: str
@@ -128,13 +134,14 @@ class Identity(Struct, frozen=True):
 
 
 class Changed(Struct, frozen=True):
-    """It is done, or has begun. `detail` says which, for people."""
+    """The response to a change that has completed, or has begun. `detail` is a sentence for people
+    that says which."""
 
     detail: str
 
 
 class RowCounts(Struct, frozen=True):
-    """How many rows of a table were changed, also by triggers and foreign keys."""
+    """How many rows of a table were changed, including changes by triggers and foreign keys."""
 
     inserted: int
     updated: int
@@ -142,7 +149,8 @@ class RowCounts(Struct, frozen=True):
 
 
 OPERATOR: Final = Identity(LOCAL, "", "operator")
-"""The caller on the control socket."""
+"""The identity of every caller on the node's control socket, which has the rights of an
+operator."""
 
 
 class Operation(Struct, Generic[A], frozen=True, kw_only=True):
@@ -163,13 +171,15 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     - ``node``: only the control socket, and the node's own workers.
     """
     scope: KeyScope = "admin"
-    """The least scope of a key or token, if ``access`` is ``database``."""
+    """The lowest scope that the caller's key or token must have, if ``access`` is ``database``."""
     takes: type[A]
+    """The type of the arguments."""
     gives: type | None = None
-    """The type of the result. An operator gets further members, which may change between
-    releases."""
+    """The type of the result. A response to an operator may have further fields, which can change
+    between releases."""
     many: bool = False
-    """The result is a list of ``gives``. Over HTTP it is ``items``, beside ``next_cursor``."""
+    """Whether the result is a list of ``gives`` objects. An HTTP response then has the list in
+    ``items``, and the cursor of the next page in ``next_cursor``."""
     changes: bool = False
     """Whether the operation changes something. If so, it is audited and is a POST. Otherwise it is
     a GET."""
@@ -177,8 +187,8 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     """Whether the operation returns tenants' data and changes nothing. If so, it is audited as an
     access."""
     timeout_s: float = 30.0
-    """The node gives up after this time. For access ``database``, the client's request is also
-    bounded by ``gateway.transfer_timeout``."""
+    """The seconds after which the node gives up the operation. If ``access`` is ``database``, the
+    client's request is also limited by ``gateway.transfer_timeout``."""
 
     # The endpoint.
 
@@ -186,30 +196,34 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     """The path below :data:`PREFIX`, or below ``/v1/database/``. Empty if there is no endpoint."""
     summary: str = ""
     example: dict[str, Any] = {}
-    """Arguments for ``/docs``, where the examples must work in the order of their declarations."""
+    """Example arguments, which the API documentation at ``/docs`` shows. The examples must succeed
+    if they are run in the order in which the operations are declared."""
     problems: tuple[str, ...] = ()
-    """The types of :mod:`runtime.common.requests.problems` that it has beside those of all
-    operations."""
+    """The error types (:mod:`runtime.common.requests.problems`) with which this operation can fail,
+    in addition to those that all operations have."""
     body_bytes: int = 16 << 10
     keyed: bool = False
-    """Whether it takes an ``Idempotency-Key``."""
+    """Whether the operation accepts an ``Idempotency-Key`` header."""
     heavy: bool = False
-    """Whether it takes one of the few slots that a worker has for reading history."""
+    """Whether a request occupies one of the few slots with which a gateway worker limits concurrent
+    reads of history."""
     waits: bool = False
-    """Whether it is a long poll. It then waits beside others of its kind, and does not count as a
-    use of a database."""
+    """Whether the operation is a long poll, which waits until there is something new. Such a
+    request does not count as a use of a database."""
 
     # Functions of the arguments.
 
     audited: Callable[[A], dict[str, Any]] | None = msgspec.to_builtins
-    """Returns what the audit log stores of the arguments. With None there is no entry, because the
-    gateway has audited the request of which this operation is a step."""
+    """A function that selects which of the arguments the audit log stores. If this is None, no
+    entry is written, because the operation is a step of a request that the gateway has already
+    audited."""
     needs_operator: Callable[[A], bool] | None = None
-    """Returns whether these arguments reach beyond one application, so that its admin key is not
-    enough."""
+    """A function that returns whether the given arguments affect more than one application. In that
+    case an admin key is not enough, and the caller must be an operator."""
     creates: Callable[[A], str] | None = None
-    """Returns the name of the database that the operation creates. The caller then needs what
-    ``/v1/database/create`` needs for that name, in place of the scope admin."""
+    """For an operation that creates a database, a function that returns its name from the
+    arguments. In place of the scope admin, the caller then needs the rights that
+    ``/v1/database/create`` requires for that name."""
 
     @property
     def method(self) -> Literal["GET", "POST"]:
@@ -217,10 +231,11 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
 
 
 def authorized(operation: Operation[A], caller: Identity, arguments: A) -> A:
-    """Return the arguments, confined to the caller's application unless it is an operator.
+    """Check that ``caller`` may call the operation with these arguments, and return the arguments.
+    For an application's admin key, their ``app`` is set to that application.
 
     Raises:
-        Rejected: ``forbidden``.
+        Rejected: With the problem type ``forbidden``, if the caller lacks the right.
     """
     if operation.access == "node" and caller.key != LOCAL:
         raise Rejected(f"{operation.name} works only on a node", "forbidden")
@@ -233,7 +248,8 @@ def authorized(operation: Operation[A], caller: Identity, arguments: A) -> A:
             f"{caller.app}: on a node, run `torpor key create --scope operator`",
             "forbidden",
         )
-    # A token would otherwise turn itself into a key that neither expires nor is revoked with it.
+    # Tokens are rejected, because the holder of one could otherwise create an API key, which would
+    # stay valid after the token has expired or been revoked.
     if caller.scope != "admin" or caller.databases != "*" or not _is_api_key(caller):
         raise Rejected(
             "this needs an API key of scope admin that opens all databases of its application",

@@ -1,4 +1,4 @@
-"""Declares the query across databases."""
+"""Declares the operation that runs one query on all databases that match a pattern."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ from runtime.common.operations.declaration import (
 
 
 class QueryAll(OfApp, frozen=True, kw_only=True):
-    """`match`: the names of the databases, with `*` for any characters. `sql`: one SELECT. `args`
-    and `big_integers`: as for a query. `timeout`: seconds for each database. `cursor`: the last
-    `next_cursor`. A page may have fewer than `limit` databases although more follow."""
+    """Runs one SELECT, `sql`, on each database whose name matches `match`, in which `*` stands for
+    any characters. `args` and `big_integers` are as in an ordinary query. `timeout` is in seconds,
+    for each database. `cursor` is the `next_cursor` of the previous page. A page may have fewer
+    than `limit` databases although more follow."""
 
     match: Text = "*"
     sql: Annotated[str, Meta(min_length=1, max_length=64 << 10)]
@@ -31,9 +32,10 @@ class QueryAll(OfApp, frozen=True, kw_only=True):
 
 
 class DatabaseRows(Struct, frozen=True):
-    """The result of one database, from one snapshot. If `error` is not null, there is none.
-    `types` and `collations` are those with which the columns were declared, in lower case. An
-    expression has the type `""` and the collation `binary`."""
+    """The query's result in one database, read from one snapshot. If the query has failed there,
+    `error` says why, and there are no rows. `types` and `collations` are those with which the
+    columns were declared, in lower case. An expression has the type `""` and the collation
+    `binary`."""
 
     database: str
     columns: list[str] = []
@@ -44,8 +46,8 @@ class DatabaseRows(Struct, frozen=True):
 
 
 class Results(Struct, frozen=True):
-    """`items` are in the order of their names. `total` counts the databases that match, from the
-    cursor on. `next_cursor` is null on the last page."""
+    """A page of results, with one item for each database, ordered by name. `total` counts the
+    matching databases from the request's cursor on. `next_cursor` is null on the last page."""
 
     items: list[DatabaseRows]
     total: int
@@ -64,7 +66,8 @@ QUERY_ALL: Final = Operation(
     example={"match": "docs-*", "sql": "SELECT count(*) FROM sqlite_schema"},
     body_bytes=256 << 10,
     reveals_data=True,
-    audited=lambda given: {"app": given.app, "match": given.match},
+    audited=lambda arguments: {"app": arguments.app, "match": arguments.match},
 )
-"""It changes nothing, and has ``changes`` only to be a POST. Its handler adds the shape of the SQL
-to the audit entry. The text would outlive the erasure of a tenant whose values it has."""
+"""This operation changes nothing, and sets ``changes`` only so that it is a POST. The audit log
+gets its SQL only with the values and names masked, because the full text may contain a tenant's
+values, which would outlive that tenant's erasure."""

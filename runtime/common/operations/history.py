@@ -1,9 +1,9 @@
-"""Declares what users and operators do with history. The
-handlers are in :mod:`runtime.node.history.handlers`.
+"""Declares the operations on a database's history, such as restores, forks, bookmarks and imports.
+The handlers are in :mod:`runtime.node.history.handlers`.
 
-All that shows the past needs the scope ``admin``, because it shows deleted rows. A fork of the
-present needs what a read of its source and the creation of its name need.
-"""
+Every operation that shows a past state needs the scope ``admin``, because it shows deleted rows. A
+fork of the present state needs only the rights to read its source and to create the new
+database."""
 
 from __future__ import annotations
 
@@ -39,36 +39,44 @@ Point = Annotated[
 _READ_PROBLEMS: Final = ("not-in-history",)
 _CHANGE_PROBLEMS: Final = ("not-in-history", "conflict", "rejected")
 _NOT_SERVED: Final = "may-have-committed"
-"""The problem of a large database that was created or restored, but has not woken."""
+"""The problem type for a large database that was created or restored, but then failed to wake."""
 _DATABASE: Final = {"database": "docs-example"}
 _BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
 _DROPPED: Final = {"name": "docs-example"}
-"""The database that the example of ``POST /v1/database/drop`` has dropped."""
+"""Example arguments for the API documentation. They name the database that the example of ``POST
+/v1/database/drop`` has dropped."""
 
 # The past of a database. These handlers are in ``handlers/past``.
 
 
 class Search(Named, frozen=True):
-    """Which writes to list."""
+    """Selects which writes of a database's history to list."""
 
     grep: Annotated[
-        str, Meta(max_length=1000, description="Only those whose SQL has this text, in any case.")
+        str,
+        Meta(
+            max_length=1000, description="Only writes whose SQL contains this text, ignoring case."
+        ),
     ] = ""
     table: Annotated[
-        str, Meta(max_length=256, description="Only those that changed rows of this table.")
+        str, Meta(max_length=256, description="Only writes that changed rows of this table.")
     ] = ""
     min_rows: Annotated[
-        int, Meta(ge=0, le=2**62, description="Only those that changed at least so many rows.")
+        int, Meta(ge=0, le=2**62, description="Only writes that changed at least this many rows.")
     ] = 0
     cursor: Annotated[
-        str, Meta(max_length=128, description="Only those before this position: `next_cursor`.")
+        str, Meta(max_length=128, description="The `next_cursor` of the previous page.")
     ] = ""
-    limit: Annotated[int, Meta(ge=1, le=2**31 - 1, description="A page has at most 250.")] = 100
+    limit: Annotated[
+        int,
+        Meta(ge=1, le=2**31 - 1, description="The most entries to return. A page has at most 250."),
+    ] = 100
 
 
 class HistoryWrite(Struct, frozen=True):
-    """One request, or one transaction of a session. `tables` is null if its rows were not counted.
-    `schema`: it has changed the schema."""
+    """One request that has written, or one transaction of a session. `tables` counts the changed
+    rows of each table, or is null if they were not counted. `schema` is true if the write has
+    changed the schema."""
 
     request: str
     key: str
@@ -78,9 +86,10 @@ class HistoryWrite(Struct, frozen=True):
 
 
 class HistoryEntry(Struct, frozen=True):
-    """One entry of a database's log. Requests that were committed together share it. `time`: Unix
-    seconds, by the cluster's time. `statements`: their beginnings, without arguments. `keys` and
-    `requests`: the ids of the API keys and of the requests. `writes` has each request by itself."""
+    """One entry of a database's log, with all requests that were committed together. `time` is the
+    cluster's time in Unix seconds. `statements` has the beginning of each statement, without its
+    arguments. `keys` and `requests` are the ids of the API keys and of the requests. `writes`
+    describes each request separately."""
 
     position: str
     time: float
@@ -91,8 +100,8 @@ class HistoryEntry(Struct, frozen=True):
 
 
 class HistoryPage(Struct, frozen=True):
-    """Entries, newest first. `gaps`: the ranges that could not be searched. `next_cursor` is null
-    on the last page."""
+    """A page of a database's history, newest first. `gaps` describes the ranges of the history that
+    could not be searched. `next_cursor` is null on the last page."""
 
     entries: list[HistoryEntry]
     gaps: list[str]
@@ -108,7 +117,7 @@ HISTORY: Final = Operation(
     path="history",
     summary="The writes of a database, newest first",
     reveals_data=True,
-    audited=lambda _given: {},  # The search text may be a tenant's value.
+    audited=lambda _arguments: {},  # The search text may be a tenant's value.
     example=_DATABASE,
     problems=_READ_PROBLEMS,
     heavy=True,
@@ -116,8 +125,8 @@ HISTORY: Final = Operation(
 
 
 class Resolve(Named, frozen=True):
-    """Either a point in a database's history, or the state just ``before`` the write at a
-    position."""
+    """Requests the position in a database's history that corresponds to the point ``at``, or else
+    to the state just before the write at the position ``before``."""
 
     at: Point = "now"
     before: Text = ""
@@ -137,20 +146,22 @@ RESOLVE: Final = Operation(
     gives=Resolved,
     timeout_s=COPY_S,
     path="resolve",
-    summary="The position of a time, of a bookmark, or of now",
+    summary="The position in the history for a time, a bookmark, or the present",
     example=_DATABASE,
     problems=_READ_PROBLEMS,
 )
 
 
 class DeleteBookmark(Named, frozen=True):
-    """``name``: that of a bookmark."""
+    """Selects the bookmark to delete by its ``name``. A bookmark is a named point in a database's
+    history."""
 
     name: Text
 
 
 class SetBookmark(DeleteBookmark, frozen=True):
-    """Give a ``name`` to a point. A bookmark of that name is moved."""
+    """Creates a bookmark, which gives a ``name`` to the point ``at`` in a database's history. An
+    existing bookmark of that name is moved there."""
 
     at: Point = "now"
 
@@ -163,10 +174,10 @@ SET_BOOKMARK: Final = Operation(
     changes=True,
     timeout_s=COPY_S,
     path="bookmark",
-    summary="Name a state, and keep it beyond the retention",
+    summary="Name a point in the history, and keep it even after older history expires",
     example=_BOOKMARK,
     problems=_CHANGE_PROBLEMS,
-    audited=lambda given: {"bookmark": given.name, "at": given.at},
+    audited=lambda arguments: {"bookmark": arguments.name, "at": arguments.at},
 )
 
 
@@ -190,8 +201,9 @@ BOOKMARKS: Final = Operation(
 
 
 class Fork(Named, frozen=True):
-    """Create the database ``name`` as a copy of ``database``. An ``at`` in the past needs the scope
-    admin. ``ttl``: seconds, or a duration such as ``1h``, after which the fork is dropped."""
+    """Creates the database ``name`` as a copy of ``database`` at the point ``at``. A point in the
+    past needs the scope admin. If ``ttl`` is given, in seconds or as a duration such as ``1h``, the
+    copy is dropped after that time."""
 
     name: Name
     at: Point = "now"
@@ -199,8 +211,9 @@ class Fork(Named, frozen=True):
 
 
 class Forked(Struct, frozen=True):
-    """The new database. `position`: that of its source which it has copied. `expires_at`: Unix
-    seconds, or null for never."""
+    """The database that a fork has created. `position` is the position in the source's history that
+    was copied. `expires_at` is when the fork will be dropped, in Unix seconds, or null for
+    never."""
 
     database: str
     id: str
@@ -220,21 +233,23 @@ FORK: Final = Operation(
     example=_DATABASE | {"name": "docs-example-fork", "ttl": "10m"},
     problems=(*_CHANGE_PROBLEMS, "exists", _NOT_SERVED),
     heavy=True,
-    audited=lambda given: {"fork": given.name, "at": given.at, "ttl": given.ttl},
-    creates=lambda given: given.name,
+    audited=lambda arguments: {"fork": arguments.name, "at": arguments.at, "ttl": arguments.ttl},
+    creates=lambda arguments: arguments.name,
 )
 
 
 class Restore(Named, frozen=True):
-    """Either the state ``at`` a point, or the one just ``before`` the write at a position."""
+    """Selects the state to restore: either that at the point ``at`` in the database's history, or
+    that just before the write at the position ``before``."""
 
     at: Point = ""
     before: Text = ""
 
 
 class Restored(Struct, frozen=True):
-    """The database has the contents of `position` again. A restore to `undo` brings back all that
-    it had before. `repeated`: a request with the same Idempotency-Key had already done this."""
+    """The result of a restore. The database again has the contents that it had at `position`. To
+    undo the restore, restore to the position `undo`. `repeated` is true if an earlier request with
+    the same Idempotency-Key had already done this."""
 
     position: str
     undo: str
@@ -253,9 +268,10 @@ RESTORE: Final = Operation(
     example=_DATABASE | {"at": "before-deploy"},
     problems=(*_CHANGE_PROBLEMS, "idempotency-key-reused", _NOT_SERVED),
     keyed=True,
-    audited=lambda given: {"at": given.at, "before": given.before},
+    audited=lambda arguments: {"at": arguments.at, "before": arguments.before},
 )
-"""No quota applies, because the rows were there before, and a restore may be what frees space."""
+"""Puts a database back to an earlier state. Storage quotas are not checked, because the database
+has held these rows before, and a restore may be the way to free space."""
 
 
 DELETE_BOOKMARK: Final = Operation(
@@ -269,14 +285,15 @@ DELETE_BOOKMARK: Final = Operation(
     summary="Delete a bookmark",
     example=_BOOKMARK,
     problems=_CHANGE_PROBLEMS,
-    audited=lambda given: {"bookmark": given.name},
+    audited=lambda arguments: {"bookmark": arguments.name},
 )
 
 
 PRESENT: Final = Operation(
     name="present", access="database", takes=Named, gives=Resolved, timeout_s=COPY_S
 )
-"""Like a resolution of now, but it fails rather than wake the database."""
+"""Returns the database's current position in its history. Unlike :data:`RESOLVE` with ``now``, it
+fails rather than wake the database."""
 
 
 class Materialize(Named, frozen=True):
@@ -295,12 +312,13 @@ MATERIALIZE: Final = Operation(
     timeout_s=COPY_S,
     heavy=True,
 )
-"""Builds a file with a past state, for a query or an export with ``at``."""
+"""Builds a file with a past state of the database, and returns its path. A query or an export with
+the argument ``at`` then reads that file."""
 
 
 class Doing(Struct, frozen=True):
-    """What the running import, fork, restore or undrop of a database is `doing`, for people. It is
-    empty if none runs, and while an import's file is uploaded and checked."""
+    """`doing` tells people what the running import, fork, restore or undrop of a database is doing.
+    It is empty if none is running, and while an import's file is being uploaded and checked."""
 
     doing: str
 
@@ -314,15 +332,17 @@ PROGRESS: Final = Operation(
     summary="What a long import, fork, restore or undrop is doing",
     example={"name": "docs-example-copy"},
 )
-"""The database need not exist yet. The handler is in ``handlers/serving``."""
+"""Reports the progress of a long import, fork, restore or undrop, whose database need not exist
+yet. The handler is in ``handlers/serving``."""
 
 
 # Dropped databases. These handlers are in ``handlers/dropped`` and ``handlers/erasure``.
 
 
 class DroppedInfo(Struct, frozen=True):
-    """A dropped database. `dropped`: Unix seconds. `size`: bytes. `complete`: most of its members
-    are up and have it, so it comes back with every write."""
+    """A dropped database. `dropped` is the time of the drop in Unix seconds, and `size` is in
+    bytes. `complete` is true if most of the nodes that had its replicas are up and still have its
+    data, so that an undrop loses no write."""
 
     app: str
     name: str
@@ -344,9 +364,10 @@ DROPPED: Final = Operation(
 
 
 class Undrop(OneDatabase, frozen=True, kw_only=True):
-    """`incarnation`: which one, if several of this name were dropped. `into`: another name for it.
-    `replace`: also if that name is taken. `force`: also if most of its members are missing, so that
-    it may lack writes."""
+    """Brings the dropped database `name` back. If several of that name were dropped, `incarnation`
+    chooses one. `into` gives it another name. With `replace`, it replaces a database that has the
+    name now. With `force`, it comes back even if most of its replicas are missing, so that it may
+    lack writes."""
 
     into: Text = ""
     replace: bool = False
@@ -368,15 +389,17 @@ UNDROP: Final = Operation(
 
 
 class Erase(OneDatabase, frozen=True, kw_only=True):
-    """All dropped databases of this name, or only the `incarnation`. `drop`: first drop the one
-    that has the name now. Without `drop`, the request can be repeated until it is `done`."""
+    """Erases all dropped databases called `name`, or only the one with this `incarnation`. With
+    `drop`, the database that has the name now is dropped first. Without `drop`, the request can be
+    repeated until the response has `done`."""
 
     drop: bool = False
 
 
 class Erased(Changed, frozen=True):
-    """`done`: no node has any of it, nor does the bucket. Otherwise the erasure goes on by itself.
-    `forks`: the databases that began with its rows, dropped ones too. They are not erased."""
+    """`done` is true if neither a node nor the backup's bucket has any data of the database.
+    Otherwise the erasure continues in the background. `forks` names the databases that began as
+    copies of it, including dropped ones. Those are not erased."""
 
     done: bool
     forks: list[str]
@@ -399,8 +422,9 @@ ERASE: Final = Operation(
 
 
 class Recover(OfApp, frozen=True, kw_only=True):
-    """Either one database, or `all` that have lost half of their replicas or more. `dry_run`: only
-    list them. `without_bucket`: ignore the bucket, although it may have newer writes."""
+    """Selects databases that have lost half of their replicas or more, and are to continue from the
+    remaining ones: either `name`, or `all` such databases. `dry_run` only lists them.
+    `without_bucket` ignores the backup's bucket, although it may have newer writes."""
 
     name: Text = ""
     all: bool = False
@@ -409,7 +433,8 @@ class Recover(OfApp, frozen=True, kw_only=True):
 
 
 class Recovered(Changed, frozen=True):
-    """If `recovered`, `detail` says which writes may be lost. Otherwise it says why not."""
+    """The result for one database. If `recovered` is true, `detail` says which writes may be lost.
+    Otherwise it says why the database was not recovered."""
 
     app: str
     name: str
@@ -425,13 +450,14 @@ RECOVER: Final = Operation(
     changes=True,
     timeout_s=COPY_S,
     path="database/recover",
-    summary="Continue databases from a minority of their replicas, which may lose writes",
+    summary="Recover databases from a minority of their replicas, which may lose writes",
     example={"all": True, "dry_run": True},
 )
 
 
 class WaiveBackup(Arguments, frozen=True, kw_only=True):
-    """`undo`: report a missing backup again."""
+    """Stops the status from reporting that the cluster has no backup. With `undo`, a missing backup
+    is reported again."""
 
     undo: bool = False
 
@@ -454,11 +480,14 @@ WAIVE_BACKUP: Final = Operation(
 
 class Stage(OneDatabase, frozen=True, kw_only=True):
     upload: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}$")]
-    """The name of its directory; see :mod:`runtime.common.machine.uploads`."""
+    """The name of the directory that has the uploaded file; see
+    :mod:`runtime.common.machine.uploads`."""
 
 
 class Import(OneDatabase, frozen=True, kw_only=True):
-    """An origin that the node ``source`` has staged. ``size``: bytes."""
+    """Describes the contents of an imported database, which the node ``source`` has stored at
+    ``position`` of the temporary history named ``history``. ``size`` is the size of the file in
+    bytes."""
 
     history: Annotated[str, Meta(pattern=r"^staged-[0-9a-f]+$")]
     position: str
@@ -466,7 +495,8 @@ class Import(OneDatabase, frozen=True, kw_only=True):
     size: int
     replace: bool = False
     unless_after: str = ""
-    """A position. If the database's log ends after it, nothing is replaced."""
+    """If this is not empty, it is a position in the database's history. The import fails if the
+    database's log has grown beyond it."""
 
 
 STAGE_IMPORT: Final = Operation(name="import stage", access="node", takes=Stage, timeout_s=COPY_S)

@@ -1,5 +1,5 @@
-"""Declares the operations behind ``torpor migrate``. Their
-handlers are in :mod:`runtime.node.migrations.commands`."""
+"""Declares the operations behind ``torpor migrate``. Their handlers are in
+:mod:`runtime.node.migrations.commands`."""
 
 from __future__ import annotations
 
@@ -18,20 +18,22 @@ from runtime.common.operations.declaration import (
 )
 
 FILES_BYTES: Final = 2 << 20
-"""The largest request with the files of migrations."""
+"""The largest body, in bytes, of a request that contains migration files."""
 
 RolloutState = Literal["rolling", "paused", "done", "undoing", "undone"]
 Wave = Literal["", "first", "ten", "awake", "rest"]
 
 _ALL_NODES_S: Final = 120.0
-"""The timeout of an operation that waits for all nodes, or reads all databases of a set."""
+"""The timeout, in seconds, of an operation that waits for all nodes, or reads all databases of a
+migration set."""
 _PROBLEMS: Final = ("conflict", "not-found", "migration-failed")
 _SET: Final = {"match": "docs-tenant-*"}
 _PUSH: Final = _SET | {"files": {"0001_users.sql": "CREATE TABLE users (id INTEGER PRIMARY KEY);"}}
 
 
 class OfSet(OfApp, frozen=True, kw_only=True):
-    """A migration set. `match`: the names of its databases, as a pattern such as `t-*`."""
+    """Selects a migration set by `match`, the pattern for the names of its databases, such as
+    `t-*`."""
 
     match: Text
 
@@ -44,19 +46,29 @@ class DatabaseError(Struct, frozen=True):
 
 
 class CheckMigrations(OfSet, frozen=True, kw_only=True):
-    """`files`: all files of a folder by their relative paths. Only `.sql` files and drizzle-kit's
-    `meta/_journal.json` need their texts. `baseline`: the last migration of the databases that have
-    tables and no record of any, or `none` if all are to run; or the result of a squash."""
+    """The migrations to rehearse. `files` maps the relative path of each file in the migration
+    folder to its text. The text is needed only for `.sql` files and drizzle-kit's
+    `meta/_journal.json`.
+
+    `baseline` is for databases that have tables, but no record of any migration. It names the last
+    migration that they already have, or is `none` if all migrations are to run. After migrations
+    were squashed, it names the migration that replaces them."""
 
     files: dict[str, str]
     baseline: Text = ""
 
 
 class Rehearsal(Struct, frozen=True):
-    """What the migrations through `number` would do. Of the `databases`, so many are `behind`, have
-    `adopted` some from their tool's own table, have `failed`, or have `drifted` from what their
-    migrations give. The lists name at most 100. `new_database`: the error on an empty one.
-    `sql_seconds`: the longest time that SQLite has taken, which `timeout_seconds` limits."""
+    """The result of a trial run of the migrations up to `number`, which has changed nothing.
+
+    `databases` counts the matching databases. Of these, `behind` counts those that lack migrations,
+    `adopted` those with migrations that Torpor has not recorded but their tool's table or a
+    baseline shows, `failed` those with an error, and `drifted` those whose schema differs from what
+    their migrations produce. `failures` and `drift` list at most 100 each.
+
+    `new_database` is the error of the migrations on an empty database, if any. `sql_seconds` is the
+    longest time that SQLite has needed for one database, and `timeout_seconds` is the limit on that
+    time."""
 
     number: int
     databases: int
@@ -75,9 +87,10 @@ class Rehearsal(Struct, frozen=True):
     sql_seconds: float
 
 
-def _without_texts(given: CheckMigrations) -> dict[str, Any]:
-    """The audit log gets only the number of files, because their SQL may contain anything."""
-    return msgspec.to_builtins(given) | {"files": len(given.files)}
+def _without_texts(arguments: CheckMigrations) -> dict[str, Any]:
+    """Return the arguments for the audit log, with only the number of files in place of the files,
+    because their SQL may contain anything."""
+    return msgspec.to_builtins(arguments) | {"files": len(arguments.files)}
 
 
 CHECK: Final = Operation(
@@ -97,16 +110,17 @@ CHECK: Final = Operation(
 
 
 class PushMigrations(CheckMigrations, frozen=True, kw_only=True):
-    """As for a check. `eager`: also wake and migrate the hibernating databases. `force`: go on
-    without the databases on which it fails."""
+    """The migrations to rehearse and roll out. `files` and `baseline` are as for `migration/check`.
+    With `eager`, hibernating databases are woken and migrated too. With `force`, the rollout skips
+    the databases on which a migration fails."""
 
     eager: bool = False
     force: bool = False
 
 
 class Pushed(Changed, frozen=True):
-    """The migrations through `number` are stored. The rollout has begun, unless `rehearsal` is
-    null: then there was nothing to do."""
+    """The migrations up to `number` are stored, and their rollout has begun. If `rehearsal` is
+    null, there was nothing to roll out."""
 
     number: int
     rehearsal: Rehearsal | None
@@ -129,23 +143,24 @@ PUSH: Final = Operation(
 
 
 class ListMigrations(OfApp, frozen=True, kw_only=True):
-    """All migration sets, or only the one with the pattern `match`."""
+    """Selects the migration sets to list: all of them, or only the one with the pattern `match`."""
 
     match: Text = ""
 
 
 class SchemaCount(Struct, frozen=True):
-    """So many `databases` have the migrations through `number`."""
+    """`databases` counts the databases whose last migration is the one with this `number`."""
 
     number: int
     databases: int
 
 
 class MigrationStatus(Struct, frozen=True):
-    """A migration set. Its `migrations` are numbered from `first`, which is 1 unless they were
-    squashed. `previous`: the schema before the last push. `target`: the one that a database gets
-    before its next statement. `current`: how many of the `databases` have all migrations.
-    `unknown`: how many could not be read. `failures` names at most 100."""
+    """The status of a migration set. Its `migrations` are numbered from `first`, which is 1 unless
+    they were squashed. `previous` is the number of the last migration before the latest push, and
+    `target` that of the migration to which a database is brought before its next statement. Of the
+    `databases`, `current` counts those that have all migrations, and `unknown` those that could not
+    be read. `failures` lists at most 100."""
 
     app: str
     match: str
@@ -177,8 +192,9 @@ STATUS: Final = Operation(
 
 
 class SetBaseline(OfApp, frozen=True, kw_only=True):
-    """`migration`: the last one that the database `name` has, or `none` if all are to run. It
-    counts while the database has tables and no record of the first migration."""
+    """Declares that the database `name` already has all migrations up to `migration`, or with
+    `none` that all are still to run. This applies while the database has tables, but no record of
+    the first migration."""
 
     name: Text
     migration: Text
@@ -192,7 +208,7 @@ BASELINE: Final = Operation(
     changes=True,
     timeout_s=COPY_S,
     path="migration/baseline",
-    summary="Say which migrations a database without a record has",
+    summary="Declare which migrations a database already has, if it has no record of them",
     example={"name": "docs-tenant-1", "migration": "none"},
     problems=_PROBLEMS,
 )
@@ -213,7 +229,8 @@ PAUSE: Final = Operation(
 
 
 class ResumeMigrations(OfSet, frozen=True, kw_only=True):
-    """`force`: go on without the databases on which it fails."""
+    """Selects the migration set whose rollout is to continue. With `force`, the rollout skips the
+    databases on which a migration fails."""
 
     force: bool = False
 
@@ -233,7 +250,8 @@ RESUME: Final = Operation(
 
 
 class UndoMigrations(OfSet, frozen=True, kw_only=True):
-    """`force`: also restore databases that have writes after the migration."""
+    """Selects the migration set whose last push is to be undone. With `force`, even databases that
+    were written after the migration are restored to their state before it."""
 
     force: bool = False
 
@@ -266,17 +284,18 @@ FORGET: Final = Operation(
 )
 
 
-# What other parts of the node call.
+# Internal operations, which gateway workers and other parts of the node call.
 
 
 class Fault(Struct, frozen=True, omit_defaults=True):
-    """Why a database could not be migrated, or restored by an undo. It has no message, because it
-    is stored outside that database and outlives its erasure, and a message may quote a row."""
+    """Why a database could not be migrated, or could not be restored when a push was undone. There
+    is no error message, because a message may quote a row, and this value is stored outside the
+    database, where it would outlive an erasure."""
 
     problem: Annotated[str, Meta(pattern="^[a-z-]{1,32}$")]
     """A problem type, or one of :data:`runtime.node.migrations.undo.REASONS`."""
     number: int = 0
-    """The schema whose migration has failed; 0 if none has run."""
+    """The number of the migration that has failed, or 0 if none has run."""
     code: Annotated[str, Meta(pattern="^(SQLITE_[A-Z_]{1,32})?$")] = ""
     """SQLite's extended result code."""
 
@@ -288,15 +307,17 @@ class MigrationFailed(OneDatabase, frozen=True, kw_only=True):
 FAILED: Final = Operation(
     name="migrate failed", access="node", takes=MigrationFailed, timeout_s=_ALL_NODES_S
 )
-"""A worker could not migrate a database for its client."""
+"""With this operation, a gateway worker reports to its node that it could not migrate a database
+before a client's statement."""
 
 
 class CheckImport(OneDatabase, frozen=True, kw_only=True):
     file: str
-    """The path of the file that is to become this database."""
+    """The path of the file that is being imported as this database."""
 
 
 CHECK_IMPORT: Final = Operation(
     name="migrate check import", access="node", takes=CheckImport, timeout_s=COPY_S
 )
-"""Rejects an import if the migrations of the database's set cannot be applied to its file."""
+"""Rejects an import if the database belongs to a migration set whose migrations cannot be applied
+to the imported file."""

@@ -13,4 +13,5 @@ OPERATIONS: Final[dict[str, Operation[Any]]] = {
     for declared in vars(feature).values()
     if isinstance(declared, Operation)
 }
-"""They are in the order of their declarations, which is the order of ``/docs``."""
+"""All operations by name. They are in the order of their declarations, in which the API
+documentation at ``/docs`` lists them too."""

@@ -17,8 +17,8 @@ FIGURES: Final[tuple[Figure, ...]] = get_args(Figure)
 
 
 class ReadTop(OfApp, frozen=True, kw_only=True):
-    """The `limit` databases, and as many statements, with the highest `sort`. `name`: only the
-    database of this name."""
+    """Requests the `limit` databases, and as many statements, that have the highest value of the
+    figure `sort`. If `name` is given, only that database is included."""
 
     name: Text = ""
     sort: Figure = "seconds"
@@ -26,8 +26,9 @@ class ReadTop(OfApp, frozen=True, kw_only=True):
 
 
 class DatabaseLoad(Struct, frozen=True):
-    """The SQL `requests` to a database, and how many were `errors`. `seconds`: their total time at
-    the gateway, waiting included."""
+    """The load on one database: the number of its SQL `requests`, and how many of them were
+    `errors`. `seconds` is their total time at the gateway, including the time that they have
+    waited."""
 
     app: str
     name: str
@@ -39,16 +40,18 @@ class DatabaseLoad(Struct, frozen=True):
 
 
 class StatementLoad(DatabaseLoad, frozen=True):
-    """The requests with one normalized `statement`, which has no values. Until one of them has
-    succeeded, it has `_` for each name. `id` is the `statement_id` of the slow-query log."""
+    """The load from one `statement` of a database. Its text is normalized, and has no values. Until
+    it has succeeded once, each name in it is replaced by `_` too. `id` is the `statement_id` in the
+    slow-query log."""
 
     id: str
     statement: str
 
 
 class OverShare(Struct, frozen=True):
-    """A database that has reached its share `of` these resources of a node in the last minute. Its
-    requests have waited or failed, so that other databases were served."""
+    """A database that has used up its fair share of some of a node's resources in the last minute.
+    `of` names those resources. Its requests have waited or failed, so that other databases could be
+    served."""
 
     app: str
     name: str
@@ -56,8 +59,9 @@ class OverShare(Struct, frozen=True):
 
 
 class Top(Struct, frozen=True):
-    """Sums over all nodes since each has started, highest first. `missing`: the nodes that did not
-    respond, whose clients' requests are not counted here."""
+    """The busiest databases and statements, highest first, summed over all nodes since each has
+    started. `missing` names the nodes that did not respond, whose clients' requests are not
+    counted."""
 
     databases: list[DatabaseLoad]
     statements: list[StatementLoad]

@@ -28,33 +28,39 @@ _IS_LEAF: Final = 0x02
 _IS_META: Final = 0x04
 _IS_FREELIST: Final = 0x10
 _PAGE: Final = 4096
-"""The page size of the files that are made here."""
+"""The page size, in bytes, of the BoltDB files that this module writes."""
 _NO_OP: Final = 1
 _ERASED: Final = "erased"
-"""The payload of a no-op that has replaced a write. Raft ignores it."""
-_DEEPEST: Final = 16
-_LARGEST: Final = 1 << 30
-"""An upper bound on the bytes of a page. A page that rqlited is writing at this moment may appear
-to be larger, and is rejected."""
+"""The payload that marks a no-op entry by which :func:`compacted` has replaced a write. Raft
+ignores the payload."""
+_MAX_DEPTH: Final = 16
+_MAX_PAGE_BYTES: Final = 1 << 30
+"""The largest plausible size of a page with its overflow pages, in bytes. A page that rqlited is
+writing at this moment may appear to be larger, and is rejected."""
 _COMMAND = 0
 _CONFIGURATION = 5
 _CHUNK: Final = 1 << 20
-"""Bytes of entries that are read before they are checked."""
+"""About how many bytes of entries :func:`between` reads at a time, before it compares them with a
+second reading."""
 _ATTEMPTS: Final = 50
 _YEAR_ONE_S: Final = 62_135_596_800
-"""Seconds from the beginning of Go's time to that of Unix."""
+"""The seconds from Go's zero time, in the year 1, to the Unix epoch."""
 _HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5, 0xD9: 2, 0xDA: 3, 0xDB: 5}
 """Maps the first byte of a MessagePack string to the length of its header. For any other first
 byte, the header is that byte alone."""
 _NO_WRITES: Final = (b"\x08\x01", b"\x08\x03")
-"""How a query and a no-op begin. The type is the first field of every command of rqlited."""
+"""The first two bytes of rqlited's commands that do not write: a query, and a no-op. Those bytes
+encode the command's type."""
 
 
 class Unreadable(Exception):
-    """The file is damaged, or rqlited has changed it meanwhile."""
+    """Raised if the Raft log's file is damaged, or if rqlited has changed it while it was being
+    read."""
 
 
 class Entry(msgspec.Struct, rename="pascal"):
+    """An entry of the Raft log, as hashicorp/raft encodes it in MessagePack."""
+
     term: int
     index: int
     type: int
@@ -67,7 +73,8 @@ class Entry(msgspec.Struct, rename="pascal"):
         return _contents(self.data) if self.type == _COMMAND else None
 
     def write(self) -> bytes | None:
-        """Return the command, unless it is a strong read or a no-op."""
+        """Return the entry's command for rqlited if that may write. Return None for a strong read,
+        a no-op, or one of Raft's own entries."""
         command = self.command()
         return None if command is None or command[:2] in _NO_WRITES else command
 
@@ -76,8 +83,9 @@ class Entry(msgspec.Struct, rename="pascal"):
         return self.type == _NO_OP and _contents(self.data) == _ERASED.encode()
 
     def time(self) -> int:
-        """When the leader appended it, in Unix nanoseconds. The encoding depends on the version of
-        Go's library: MessagePack's timestamp, or that of ``time.Time``."""
+        """Return when the leader appended this entry, in Unix nanoseconds. Depending on the version
+        of Go's library, the time is encoded as a MessagePack timestamp, or in the binary form of
+        ``time.Time``."""
         raw = bytes(self.appended_at)
         data = raw[2:] if raw[0] in (0xD6, 0xD7) else _contents(self.appended_at)
         if len(data) >= 15:
@@ -98,17 +106,19 @@ class Entry(msgspec.Struct, rename="pascal"):
 
 
 class _Page(NamedTuple):
-    """A page with its overflow pages, which are read on demand. BoltDB splits no leaf with fewer
-    than five entries, so a leaf with the stages of a large transaction has megabytes."""
+    """A page of the BoltDB file with its overflow pages, which are read only on demand. BoltDB
+    splits no leaf with fewer than five entries, so a leaf that holds parts of a large transaction
+    can have megabytes."""
 
     file: BinaryIO
     offset: int
     size: int
     start: bytes
-    """Its first bytes, which have been read already."""
+    """The first bytes of the page, which have been read already."""
 
     def read(self, at: int, count: int) -> bytes:
-        """Return ``count`` bytes from the offset ``at``. Raises ValueError if they are outside."""
+        """Return ``count`` bytes from the offset ``at`` in this page. Raises ValueError if they
+        extend beyond the page."""
         if at + count <= len(self.start):
             return self.start[at : at + count]
         if at + count > self.size:
@@ -122,6 +132,7 @@ _MALFORMED: Final = (ValueError, OverflowError, struct.error, msgspec.MsgspecErr
 
 
 def _contents(string: msgspec.Raw) -> bytes:
+    """Return the bytes of a MessagePack string, without its header."""
     view = memoryview(string)
     return bytes(view[_HEADS.get(view[0], 1) :])
 
@@ -162,23 +173,24 @@ def between(path: Path, first: int, last: int) -> Iterator[Entry]:
 
 
 def _chunk(file: BinaryIO, first: int, last: int) -> tuple[list[bytes], bool]:
-    """Some consecutive entries from ``first`` on, and whether no more follow up to ``last``."""
-    found: list[bytes] = []
+    """Read consecutive encoded entries from the index ``first`` on, up to about :data:`_CHUNK`
+    bytes. Return them, and whether they are all that the log has up to the index ``last``."""
+    values: list[bytes] = []
     size = 0
     previous = None
     with suppress(*_MALFORMED):
         for key, value in _values(file, first.to_bytes(8)):
             index = int.from_bytes(key)
             if size >= _CHUNK or previous not in (None, index - 1):
-                return found, False
+                return values, False
             if index > last:
                 break
-            found.append(value)
+            values.append(value)
             size, previous = size + len(value), index
             if index == last:
                 break
-        return found, True
-    return found, False
+        return values, True
+    return values, False
 
 
 def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
@@ -188,7 +200,7 @@ def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes,
 
     def below(page: _Page, depth: int) -> Iterator[tuple[bytes, bytes]]:
         _, kind, count, _ = _HEAD.unpack_from(page.start)
-        if depth > _DEEPEST:
+        if depth > _MAX_DEPTH:
             raise ValueError("its pages do not form a tree")
         if kind != _IS_BRANCH:
             places = _places(page).items()
@@ -222,7 +234,7 @@ def _root(file: BinaryIO) -> tuple[int, dict[bytes, bytes]]:
 
     magic, _, size, *_ = meta(0)
     if magic != _MAGIC:
-        raise ValueError("no file of BoltDB")
+        raise ValueError("it is not a BoltDB file")
     # The current root is in the meta page with the later transaction.
     root = max(meta(0), meta(size), key=lambda fields: fields[-1])[4]
     page = _page(file, size, root)
@@ -232,10 +244,10 @@ def _root(file: BinaryIO) -> tuple[int, dict[bytes, bytes]]:
 def _page(file: BinaryIO, size: int, number: int) -> _Page:
     file.seek(number * size)
     first = file.read(size)
-    own, _, _, more = _HEAD.unpack_from(first)
-    if own != number or more * size > _LARGEST:
-        raise ValueError(f"page {number} is none")
-    return _Page(file, number * size, (1 + more) * size, first)
+    stored_number, _, _, overflow_pages = _HEAD.unpack_from(first)
+    if stored_number != number or overflow_pages * size > _MAX_PAGE_BYTES:
+        raise ValueError(f"page {number} has an invalid header")
+    return _Page(file, number * size, (1 + overflow_pages) * size, first)
 
 
 def _branch_key(branch: bytes, number: int) -> bytes:
@@ -264,12 +276,14 @@ def _places(leaf: _Page) -> dict[bytes, tuple[int, int]]:
 
 
 def new_file(term: int, index: int) -> bytes:
-    """Return a file whose log has only a no-op with this term and index."""
+    """Return the bytes of a BoltDB file whose Raft log has only a no-op with this term and
+    index."""
     return file_with(_log(term, index, []))
 
 
 def file_with(entries: Mapping[int, bytes]) -> bytes:
-    """Return a file whose log has these encoded entries, by their indexes."""
+    """Return the bytes of a BoltDB file whose Raft log has these entries. ``entries`` maps each
+    index to its encoded entry."""
     return _file({b"logs": _bucket(entries)})
 
 
@@ -298,7 +312,8 @@ def compacted(path: Path, term: int, index: int) -> bytes | None:
 
 
 def _log(term: int, index: int, later: list[bytes], payload: str | None = None) -> dict[int, bytes]:
-    """Return a no-op at ``index``, and then these encoded entries, by their indexes."""
+    """Return the encoded entries of a Raft log by their indexes: a no-op with this ``term``,
+    ``index`` and ``payload``, followed by the entries in ``later``."""
     no_op = {"Index": index, "Term": term, "Type": _NO_OP, "Data": payload, "Extensions": None}
     return dict(enumerate([msgspec.msgpack.encode(no_op), *later], index))
 
@@ -311,7 +326,8 @@ def _bucket(entries: Mapping[int, bytes]) -> bytes:
 
 
 def _elements(items: Mapping[bytes, bytes], *, are_buckets: bool) -> bytes:
-    """Return what follows the header of a leaf with these items."""
+    """Encode the body of a leaf page with these keys and values, which is all that follows the
+    page's header."""
     elements = bytearray()
     contents = bytearray()
     for key, value in sorted(items.items()):
@@ -322,12 +338,14 @@ def _elements(items: Mapping[bytes, bytes], *, are_buckets: bool) -> bytes:
 
 
 def _file(buckets: Mapping[bytes, bytes]) -> bytes:
-    """Return a file of two meta pages, an empty list of free pages, and the root with these inline
-    buckets."""
+    """Return the bytes of a BoltDB file with these inline buckets. It consists of two meta pages,
+    an empty freelist, and the root page."""
 
     def page(number: int, kind: int, body: bytes = b"", count: int = 0) -> bytes:
-        more = (_HEAD.size + len(body) - 1) // _PAGE
-        return (_HEAD.pack(number, kind, count, more) + body).ljust((1 + more) * _PAGE, b"\0")
+        overflow_pages = (_HEAD.size + len(body) - 1) // _PAGE
+        return (_HEAD.pack(number, kind, count, overflow_pages) + body).ljust(
+            (1 + overflow_pages) * _PAGE, b"\0"
+        )
 
     def meta(transaction: int) -> bytes:
         fields = _META.pack(_MAGIC, 2, _PAGE, 0, 3, 0, 2, 3 + len(root) // _PAGE, transaction)

@@ -25,31 +25,37 @@ from runtime.common.pages.layout import PAGE, USABLE, AppliedMigration
 from runtime.common.pages.outer import FREE, OuterFile
 
 _FOOTER: Final = struct.Struct(">II16s")
-"""The size and the CRC-32 of the JSON with its spaces, and :data:`_MAGIC`."""
+"""The last bytes of a trailer: the size and the CRC-32 of the JSON before them, including its
+padding, and then :data:`_MAGIC`."""
 _MAGIC: Final = b"Torpor metadata\n"
 _MAX_TRAILER: Final = 16 << 20
 
 
 class DamagedTrailer(Exception):
-    """A file ends with the footer of a trailer, but the metadata cannot be read."""
+    """Raised if an imported file ends with the footer of Torpor's metadata, but that metadata
+    cannot be read."""
 
 
 class Metadata(msgspec.Struct, frozen=True):
-    """The settings and the record of migrations of a database."""
+    """What Torpor stores about a database outside the tenant's tables: whether foreign keys are
+    enforced, and which migrations were applied."""
 
     foreign_keys: bool = True
     migrations: list[AppliedMigration] = []
 
 
 def reserve_bytes(db: Any) -> None:
-    """Make a connection create its database with the layout of an inner file."""
+    """Make the connection ``db`` reserve bytes at the end of each page of the database that it
+    creates, so that each page fits into one row of an outer file
+    (:mod:`runtime.common.pages.layout`)."""
     reserved = ctypes.c_int(PAGE - USABLE)
     db.file_control("main", apsw.SQLITE_FCNTL_RESERVE_BYTES, ctypes.addressof(reserved))
 
 
 def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
-    """Write a new outer file. ``inner`` must have been created after :func:`reserve_bytes`, and
-    with ``secure_delete``. Raises apsw.Error and OSError."""
+    """Write a new outer file ``into``, whose rows hold the pages of the plain SQLite file
+    ``inner``. That file must have been created after :func:`reserve_bytes`, and with
+    ``secure_delete``. Raises apsw.Error and OSError."""
     into.write_bytes(layout.empty_file())
     db: Any = apsw.Connection(str(into))
     with closing(db), inner.open("rb") as file:
@@ -64,26 +70,26 @@ def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
 
 
 def _rows(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
-    def read(number: int) -> bytes:
+    def read_page(number: int) -> bytes:
         file.seek((number - 1) * PAGE)
         return file.read(USABLE)
 
-    first = read(1)
+    first = read_page(1)
     assert not first or first[20] == PAGE - USABLE
     unused = {layout.LOCK_BYTE_PAGE}
     trunk = layout.first_trunk(first)
     while trunk:
-        trunk, leaves = layout.read_trunk(read(trunk))
+        trunk, leaves = layout.read_trunk(read_page(trunk))
         unused.update(leaves)
     for number in range(1, layout.page_count(first) + 1):
         if number not in unused:
-            page = read(number)
+            page = read_page(number)
             yield number, page + layout.checksum(number, page)
 
 
 def unwrap(outer: OuterFile, into: Path) -> Metadata:
-    """Write the inner file, which SQLite can open as it is. Raises OSError, and what the reads of
-    ``outer`` raise."""
+    """Write the tenant's database in ``outer`` to the plain SQLite file ``into``, and return its
+    metadata. Raises OSError, and what the reads of ``outer`` raise."""
     with into.open("wb") as file:
         for page in outer.pages():
             if page is FREE:
@@ -95,7 +101,8 @@ def unwrap(outer: OuterFile, into: Path) -> Metadata:
 
 
 def append_trailer(plain: Path, metadata: Metadata) -> None:
-    """Add a trailer to a SQLite file, unless the metadata is that of a new database."""
+    """Append ``metadata`` to a plain SQLite file, after its last page. Nothing is appended if the
+    metadata has only the defaults."""
     if metadata == Metadata():
         return
     body = msgspec.json.encode(metadata)

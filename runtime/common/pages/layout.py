@@ -39,21 +39,24 @@ from runtime.common.machine import randomness
 PAGE: Final = 4096
 """The page size of both files, in bytes."""
 USABLE: Final = 4052
+"""How many bytes of each page of the inner file SQLite uses. The remaining ones are reserved."""
 STORED: Final = USABLE + 4
 """The size of a page's row in bytes, including its checksum."""
 LOCK_BYTE_PAGE: Final = (1 << 30) // PAGE + 1
-"""SQLite never uses this page."""
+"""The number of the page that has the bytes on which SQLite takes its file locks. SQLite never
+stores data there."""
 
 APPLICATION_ID: Final = int.from_bytes(b"Trpr")
 VERSION: Final = 1
 """The outer file's ``user_version``."""
 EMPTY_HEAD: Final = 0
-"""The head of an inner file without pages."""
+"""The value of ``state.head``, which identifies a database's contents, for a database that has no
+pages yet."""
 STATE_ROOT: Final = 3
-"""The root page of the first table."""
+"""The number of the root page of the table ``state`` in the outer file."""
 PAGES_ROOT: Final = 4
-"""The root page of the second table. Tables are only ever added after these two, so their roots
-never move."""
+"""The number of the root page of the table ``pages`` in the outer file. Other tables are only ever
+added after ``state`` and ``pages``, so the roots of these two never move."""
 
 _OFFSET: Final = f"new.at % {PAGE}"
 _BYTES: Final = f"substr(new.bytes, 1, {STORED} - {_OFFSET})"
@@ -83,11 +86,13 @@ CREATE TRIGGER apply INSTEAD OF INSERT ON edits BEGIN
 END;
 INSERT INTO state VALUES (0, 0, 0, 0, 1, {EMPTY_HEAD});
 """
-"""``staged`` has the edits of a large transaction until it commits, and ``keys`` has idempotency
-keys. With ``auto_vacuum``, the file gives the space of deleted rows back at each commit."""
+"""The SQL that creates an outer file. The table ``staged`` holds the edits of a large transaction
+until it commits, and ``keys`` holds idempotency keys. With ``auto_vacuum``, each commit returns the
+space of deleted rows to the file system."""
 TRAIL: Final = "CREATE TABLE IF NOT EXISTS trail (n INTEGER PRIMARY KEY, base, head, pages)"
-"""The table of :mod:`runtime.common.pages.trail`, which Torpor 0.4.0 has added. An older file gets
-it from its next writer."""
+"""The SQL that creates the table ``trail``, which lists recently changed pages
+(:mod:`runtime.common.pages.trail`). A file from before Torpor 0.4.0 gets the table when the next
+writer takes over."""
 
 Edits = dict[int, bytes]
 """Maps a position in the inner file to the bytes to put there. The edits are applied in the order
@@ -98,21 +103,25 @@ class State(NamedTuple):
     """The only row of the table ``state``."""
 
     fencing_token: int
-    """The token of the newest writer. Its column is named ``epoch``."""
+    """The number that each new writer raises, so that batches of earlier writers have no effect.
+    Its column is named ``epoch``."""
     batches: int
     """How many batches the replica has applied."""
     began: int
-    """How many batches the replica had applied when that token was issued."""
+    """How many batches the replica had applied when the present fencing token was issued."""
     writer: int
-    """A random number that names the takeover that issued the token."""
+    """A random number that the writer chose when it raised the fencing token, by which it
+    recognizes that token as its own."""
     foreign_keys: int
     """Whether foreign keys are enforced by default."""
     head: int | None
+    """A random number that identifies the present contents of the inner file, or None if this
+    replica has missed a batch."""
 
     @property
     def commits(self) -> int:
-        """How many transactions have changed the file, as long as it has a head. Each one raises
-        either the fencing token or the count of batches by one
+        """How many transactions have changed the outer file, provided that ``head`` is not None.
+        Each transaction raises either the fencing token or the count of batches by one
         (:mod:`runtime.common.sql.batch`)."""
         return self.fencing_token + self.batches
 
@@ -123,12 +132,15 @@ class AppliedMigration(NamedTuple):
     name: str
     checksum: str
     number: int
-    """While the database lacks an earlier migration, this is 0 and the digest is empty."""
+    """The migration's number in its migration set. While the database lacks an earlier migration,
+    this is 0, and ``digest`` is empty."""
     digest: str
     at: str
-    """When it was recorded, in UTC."""
+    """When the migration was recorded, in UTC."""
     applied_by: str
-    """``torpor``; or ``tool`` or ``baseline``, if the database had the migration before."""
+    """``torpor`` if Torpor has run the migration. If the database had it already, this says how
+    that is known: from the table of the user's migration ``tool``, or from an operator's
+    ``baseline``."""
 
 
 def checksum(number: int, usable: bytes) -> bytes:

@@ -40,9 +40,11 @@ from runtime.common.pages.wal_view import FilesReplaced, ViewLost
 _END: Final = 1 << 62
 _QUICK_ENTRIES: Final = 32
 _QUICK_BYTES: Final = 256 << 10
-"""A comparison that has more of the log to read than this does not run in an event loop."""
+""":meth:`LogCheck.compare_quickly` gives up after this many bytes of log entries, because it runs
+in an event loop."""
 _PREFIX_BYTES: Final = 1024
-"""The text of a request's first statement ends within so many bytes."""
+"""How many bytes at the beginning of a request to rqlited are enough to contain the text of its
+first statement."""
 
 # The framing is that of rqlite's command.proto: a command has a request, which may be compressed,
 # and that has the flag `transaction` and then the statements.
@@ -54,7 +56,8 @@ _NEXT_TOKEN: Final = (
     + rb"UPDATE state SET epoch = epoch \+ 1, began = batches, writer = "
 )
 _TIME: Final = rb"(?: /\* at \d+ \*/)?"
-"""The comment of :func:`runtime.common.sql.batch.dated`, which the entries of 0.3.0 lack."""
+"""A pattern for the optional SQL comment with a timestamp that
+:func:`runtime.common.sql.batch.dated` adds. Entries that Torpor 0.3.0 has written lack it."""
 _ARGUMENT: Final = rb"\?%b\x12[\x02-\x0b]\x08(%b)" % (_TIME, _VARINT)
 _TAKEOVER: Final = re.compile(_NEXT_TOKEN + _ARGUMENT)
 _END_OF_TOKEN: Final = re.compile(_NEXT_TOKEN + rb"0 WHERE epoch = " + _ARGUMENT)
@@ -66,19 +69,22 @@ _FENCE: Final = re.compile(
 
 
 class Unknown(Exception):
-    """The files cannot be compared now, for example because rqlited is replacing them."""
+    """Raised if a replica's file cannot be compared with its Raft log now, for example because
+    rqlited is replacing the files."""
 
 
 class LacksWrites(outer.Damaged):
-    """A snapshot may lack writes. Unlike a damaged page, that would make no query fail."""
+    """Raised if a Raft snapshot may lack committed writes. Unlike a damaged page, that would not
+    make any query fail."""
 
 
 class _Disconnected(Exception):
-    """The log does not continue from an anchor, because entries were cut off or replaced."""
+    """Raised if the Raft log does not continue from the entry at which a comparison starts, because
+    entries were truncated or replaced."""
 
 
 class _TooLong(Exception):
-    """A quick comparison has more to read than it may."""
+    """Raised if :meth:`LogCheck.compare_quickly` would have to read too many entries or bytes."""
 
 
 _UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, _Disconnected)
@@ -86,8 +92,8 @@ _MALFORMED: Final = (boltdb.Unreadable, ValueError)
 
 
 class Row(NamedTuple):
-    """The columns of :class:`runtime.common.pages.layout.State` that fences and takeovers
-    change."""
+    """The columns of the row in the table ``state`` (:class:`runtime.common.pages.layout.State`)
+    whose values can be computed from the Raft log."""
 
     fencing_token: int
     batches: int
@@ -97,7 +103,8 @@ class Row(NamedTuple):
 
 
 class Anchor(NamedTuple):
-    """The row that an intact replica has after the log entry with this index and term."""
+    """A starting point for a comparison: the ``state`` row that an intact replica has after it has
+    applied the log entry with the index ``at`` and this ``term``."""
 
     at: int
     term: int
@@ -105,33 +112,37 @@ class Anchor(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """How a file relates to its log."""
+    """The result of comparing a replica's file with its Raft log."""
 
     row: Row | None
-    """The file's row, or None if the log does not lead to that row."""
+    """The file's ``state`` row, or None if no prefix of the log produces that row."""
     lacks: int | None
-    """The index of the first entry whose effect the file lacks, or None if it has the whole log. A
-    file that the log does not lead to lacks the anchor's entry."""
+    """The index of the first log entry whose effect the file lacks, or None if the file has the
+    effects of all entries. If ``row`` is None, this is the index at which the comparison has
+    started."""
     only_last: bool = False
-    """The entry that the file lacks is the last one of the log."""
+    """Whether the entry at the index ``lacks`` is the last one in the log."""
 
     def differs(self, applied: int) -> bool:
-        """Whether the file is wrong, rather than behind. ``applied`` is an index that rqlited had
-        applied before the comparison began."""
+        """Return whether the file lacks an entry that rqlited claims to have applied, so that it is
+        wrong and not merely behind. ``applied`` is an index that rqlited had applied before the
+        comparison began."""
         return self.lacks is not None and self.lacks <= applied
 
 
 class LogCheck:
-    """Compares the files of one run of rqlited. Several threads may use it at once."""
+    """Compares a replica's file with its Raft log, repeatedly during the life of one rqlited
+    process. Several threads may use it at once."""
 
     def __init__(self, files: ReplicaFiles) -> None:
         self._files = files
         self._anchor: Anchor | None = None
         self.applied = 0
-        """The index of an entry whose effect was found in the file, so that it is committed and
-        applied. It is the last such entry that a comparison has passed."""
+        """The highest index of a log entry whose effect a comparison has found in the file. That
+        entry is therefore committed and applied."""
         self.configured = 0
-        """The entries after this index that a comparison has passed do not change the members."""
+        """An upper bound on the index of the last change of Raft's members, among the entries up to
+        where the comparisons have got."""
 
     def compare(self) -> Comparison:
         """Compare the file with the log. This blocks, and may read all entries since the last
@@ -148,11 +159,14 @@ class LogCheck:
             raise outer.Damaged(f"its Raft log is malformed: {error}") from None
 
     def compare_quickly(self) -> Comparison | None:
-        """Continue the last comparison over a few entries. Returns None if that does not lead to
-        the file's row. Only :meth:`compare` can show that a file is wrong."""
+        """Compare the file with the log from where the last comparison has ended, reading only a
+        few entries. Return None if those do not explain the file's state. Only :meth:`compare` can
+        show that a file is wrong."""
         if (anchor := self._anchor) is None:
             return None
-        entries = _few(_entries(self._files, anchor, anchor.at + _QUICK_ENTRIES + 1))
+        entries = _within_quick_limits(
+            _entries(self._files, anchor, anchor.at + _QUICK_ENTRIES + 1)
+        )
         try:
             comparison = self._compare(anchor, entries)
         except (*_UNREADABLE, *_MALFORMED, outer.Damaged, _TooLong):
@@ -161,7 +175,7 @@ class LogCheck:
 
     def _compare(self, start: Anchor, entries: Iterator[boltdb.Entry]) -> Comparison:
         # The file is read after the anchor was chosen, and before the log is read. So an intact
-        # file is neither older than the one nor newer than the other.
+        # file is neither older than the anchor nor newer than the log.
         actual = row_of(self._files.database, self._files.wal, self._files.wal_index)
         if self._anchor is None or start.at > self._anchor.at:
             self.configured = max(self.configured, start.at)  # The entries up to it are skipped.
@@ -182,20 +196,23 @@ class LogCheck:
         return Comparison(actual, None)
 
     def store(self) -> None:
-        """:func:`store` the anchor of the last comparison that had a row. Raises OSError."""
+        """Save the point at which the file last agreed with the log in ``anchor.json``. Raises
+        OSError."""
         assert self._anchor is not None
         store(self._files, self._anchor)
 
 
 def row_of(*paths: Path) -> Row:
-    """Read the row of an outer file. Arguments and errors are those of :func:`outer.state_of`."""
+    """Read the row of the table ``state`` from an outer file. The arguments and errors are those of
+    :func:`outer.state_of`."""
     state = outer.state_of(*paths)
     return Row(state.fencing_token, state.batches, state.began, state.writer, state.head)
 
 
 def row_after(row: Row, command: bytes | None) -> Row:
-    """Return what the SQL of :mod:`runtime.common.sql.batch` makes of the row. ``command`` is the
-    write in a log entry, if it has one. Raises ValueError if that cannot be decompressed."""
+    """Return the ``state`` row that results from applying one log entry to ``row``, as the SQL of
+    :mod:`runtime.common.sql.batch` would. ``command`` is the entry's write command, or None if it
+    has none. Raises ValueError if the command cannot be decompressed."""
     if command is None or (header := _COMMAND.match(command)) is None:
         return row
     request = command[header.end() : header.end() + 2 * _PREFIX_BYTES]
@@ -221,12 +238,13 @@ def row_after(row: Row, command: bytes | None) -> Row:
 
 
 def _integer(varint: bytes) -> int:
-    """Decode an argument that is not negative. Its lowest bit is the sign."""
+    """Decode an integer argument of a statement, which must not be negative. It is a varint in
+    ZigZag encoding, whose lowest bit is the sign."""
     return sum((byte & 127) << 7 * place for place, byte in enumerate(varint)) >> 1
 
 
 def store(files: ReplicaFiles, anchor: Anchor) -> None:
-    """Replace ``anchor.json``. This syncs the file and the replica's directory. Raises OSError."""
+    """Durably write ``anchor`` to the replica's ``anchor.json``. Raises OSError."""
     write_atomic(files.anchor, msgspec.json.encode(anchor))
 
 
@@ -236,7 +254,7 @@ def verify_snapshot(files: ReplicaFiles) -> None:
     with suppress(_Disconnected, ViewLost, *_MALFORMED):
         snapshot = snapshot_anchor(files)
         for anchor in _anchors(files, None):
-            # If the anchor is the later one, the log cannot say what the snapshot should have.
+            # The snapshot's row cannot be computed from an anchor that is later than the snapshot.
             if anchor.at <= snapshot.at:
                 row = anchor.row
                 for entry in _entries(files, anchor, snapshot.at):
@@ -246,7 +264,9 @@ def verify_snapshot(files: ReplicaFiles) -> None:
 
 
 def _anchors(files: ReplicaFiles, latest: Anchor | None) -> list[Anchor]:
-    """Return those of the stored anchor and ``latest`` that may be usable, the newest first."""
+    """Return the points from which a comparison may start, the newest first: the one in
+    ``anchor.json``, and ``latest``. One that precedes the newest snapshot is left out unless the
+    log contains that snapshot's last entry."""
     anchors = [] if latest is None else [latest]
     with suppress(FileNotFoundError, msgspec.MsgspecError):
         anchors.append(msgspec.json.decode(files.anchor.read_bytes(), type=Anchor))
@@ -260,8 +280,9 @@ def _anchors(files: ReplicaFiles, latest: Anchor | None) -> list[Anchor]:
 
 
 def snapshot_anchor(files: ReplicaFiles) -> Anchor:
-    """Return the position of the newest snapshot, and the row in its file. Raises :class:`ViewLost`
-    while rqlited changes the snapshot, :class:`outer.Damaged` and OSError."""
+    """Return the index and term at which the newest snapshot ends, with the ``state`` row in its
+    file. Raises :class:`ViewLost` while rqlited is changing the snapshot, and also
+    :class:`outer.Damaged` and OSError."""
     term, index = snapshot_end(files)
     if (snapshot := newest_snapshot(files)) is None or is_unfinished(files):
         raise ViewLost
@@ -272,10 +293,11 @@ def snapshot_anchor(files: ReplicaFiles) -> Anchor:
 
 
 def _entries(files: ReplicaFiles, anchor: Anchor, last: int = _END) -> Iterator[boltdb.Entry]:
-    """Yield the entries after an anchor. Its own entry may not have been committed, but if that
-    still has its term, no entry up to it has been replaced (Raft, section 5.3)."""
+    """Yield the log entries after ``anchor``, up to the index ``last``. Raises
+    :class:`_Disconnected` unless the anchor's own entry is still in the log with the same term,
+    which proves that no entry up to it has been replaced (Raft, section 5.3)."""
     entries = _consecutive(files, anchor.at, last)
-    if (own := next(entries, None)) is None or own.term != anchor.term:
+    if (anchor_entry := next(entries, None)) is None or anchor_entry.term != anchor.term:
         raise _Disconnected
     yield from entries
 
@@ -287,7 +309,7 @@ def _consecutive(files: ReplicaFiles, first: int, last: int) -> Iterator[boltdb.
         yield entry
 
 
-def _few(entries: Iterable[boltdb.Entry]) -> Iterator[boltdb.Entry]:
+def _within_quick_limits(entries: Iterable[boltdb.Entry]) -> Iterator[boltdb.Entry]:
     size = 0
     for count, entry in enumerate(entries):
         if count == _QUICK_ENTRIES or size > _QUICK_BYTES:

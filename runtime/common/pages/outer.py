@@ -26,33 +26,39 @@ from runtime.common.pages.vfs import Scratch, connect
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost, WalView
 
 FREE: Final = bytes(STORED)
-"""What a page reads as if it has no row."""
+"""The zeros that are returned in place of a page that is not in use, and so has no row in the table
+``pages``."""
 FOREIGN_WRITE: Final = "another program has written to its file"
 _INTERIOR = 5
 _LEAF = 13
 _MAX_DEPTH: Final = 20
 _BLOCK_PAGES: Final = 64
-"""So many consecutive pages usually have the same parent, which has about 450 children."""
+"""How many consecutive pages of the inner file share one entry of ``OuterFile._parents``. Their
+rows usually lie below the same interior page of the B-tree, which has about 450 children."""
 _ROW: Final = slice(PAGE - STORED, PAGE)
-"""Where a leaf usually has its row, because SQLite fills a page from its end."""
+"""The bytes of a B-tree leaf in which the inner page that it stores usually lies. They are at the
+end, because SQLite fills a leaf from there."""
 _ROW_DATA: Final = slice(_ROW.start, _ROW.start + USABLE)
 _ROW_CHECKSUM: Final = slice(_ROW_DATA.stop, PAGE)
 _PADDING: Final = bytes(PAGE - STORED)
 _SEARCHES_BEFORE_DECODING: Final = 16
-"""Decoding all keys of an interior page costs about as much as this many searches without them."""
+"""After this many searches in an interior page, all of its keys are decoded and kept. That costs
+about as much as those searches did."""
 _SIZE_BYTES: Final = 2
-"""The bytes before the key of a page's row, which have the size of that row."""
+"""How many bytes precede the key in a leaf cell of the table ``pages``. They hold the size of the
+row."""
 _RECORD_HEADER: Final = 4
-"""The bytes between the key of a page's row and its data."""
+"""How many bytes lie between the key and the page's data in a leaf cell of the table ``pages``."""
 _INTEGER_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
 """The size of an integer in bytes, indexed by its serial type. The types 8 and 9 stand for the
 values 0 and 1."""
 _TRIES: Final = 500
 _STATE_TRIES: Final = 20
-"""The row of state is also read in event loops, which must not wait for long."""
+"""How often :func:`state_of` tries to read while rqlited is committing. The number is low, because
+that function also runs in event loops, which must not block for long."""
 _PAUSE_S: Final = 0.001
 _MALFORMED: Final = IndexError, OverflowError, struct.error
-"""What the search of a malformed tree raises."""
+"""The exceptions that searching a malformed B-tree can raise."""
 _read_leaf_header: Final = struct.Struct(">3xH3xH").unpack_from
 """Returns the number of a leaf's cells, and the offset of the first."""
 _read_offset: Final = struct.Struct(">H").unpack_from
@@ -60,11 +66,13 @@ _read_page_number: Final = struct.Struct(">I").unpack_from
 
 
 class Damaged(Exception):
-    """The replica has missed a batch, or its bytes are wrong. The text says what was found."""
+    """Raised if a replica has missed a write, or its file has wrong bytes. The message says what
+    was found."""
 
 
 class Touched(Damaged):
-    """Another program has changed the replica's files. The text says how."""
+    """Raised if a program other than rqlited has changed the replica's files. The message says
+    how."""
 
 
 class _InteriorPage:
@@ -79,15 +87,16 @@ class _InteriorPage:
         self._searches = 0
         self._first = _key(page, 0) if self._count else 0
         self._consecutive = 0
-        """The number of cells if their keys have no gap, and otherwise 0. Unless inner pages are
-        free, the lowest level has no gaps, and a key gives the index of its cell."""
+        """The number of cells if their keys are consecutive, and otherwise 0. With consecutive
+        keys, a subtraction finds a key's cell. That is the usual case just above the leaves, unless
+        the inner file has free pages."""
         if self._count and _key(page, self._count - 1) - self._first == self._count - 1:
             self._consecutive = self._count
         self._keys: Sequence[int] | None = None
         """The keys of all cells, once they are decoded."""
 
     def child(self, key: int) -> int:
-        """Return the number of the child below which this key would be."""
+        """Return the page number of the child whose subtree would contain ``key``."""
         page = self._page
         index = key - self._first
         if not 0 <= index < self._consecutive:
@@ -99,8 +108,9 @@ class _InteriorPage:
         return number
 
     def _search(self, key: int) -> int:
-        """Return the index of the first cell whose key is not lower. A short statement decodes only
-        the keys that it compares."""
+        """Return the index of the first cell whose key is at least ``key``. The first searches
+        decode only the keys that they compare, so that a short statement does not pay for decoding
+        all of them."""
         indexes = range(self._count)
         key_at = partial(_key, self._page)
         self._searches += 1
@@ -125,21 +135,22 @@ class OuterFile:
         self._db: Any = None
         self.state = State(0, 0, 0, 0, 1, None)
         self._current = False
-        """The view has the version that the last refresh found."""
+        """Whether ``_view`` still shows the contents that the last :meth:`refresh` has found."""
         self._first: bytes | None = None
         self._interior: dict[int, _InteriorPage] = {}
-        """The interior pages that have been read in this state, by their numbers. Nothing about
-        the tree is kept for another state, in which an old copy of a page may still lie in its
-        former place, with a valid checksum."""
+        """The interior B-tree pages that have been read, by their page numbers. They are forgotten
+        when the reader moves to another state of the file, because they could lead to an outdated
+        copy of a page, which still has a valid checksum."""
         self._parent: _InteriorPage | None = None
-        """The lowest interior page of the last search."""
+        """The parent of the B-tree leaf that the last search has reached."""
         self._parents: dict[int, _InteriorPage] = {}
-        """For each block of inner pages, the lowest interior page of its last search in this
-        state."""
+        """For each block of :data:`_BLOCK_PAGES` inner pages, the parent of the B-tree leaf that
+        the last search for one of them has reached."""
         self._trunks: set[int] = set()
         self._free: set[int] = set()
         self._next_trunk = 0
-        """The part of the freelist that has been read, and the trunk page that follows it."""
+        """The next trunk page of the inner file's freelist that has not been read, or 0 at its end.
+        ``_trunks`` and ``_free`` have the trunk and leaf pages that have been read so far."""
 
     def close(self) -> None:
         if self._db is not None:
@@ -147,7 +158,7 @@ class OuterFile:
         self._view.close()
 
     def is_newest(self) -> bool:
-        """Whether nothing has been committed since this state."""
+        """Return whether rqlited has committed nothing since the state that this reader shows."""
         return self._current and self._view.is_newest()
 
     def refresh(self) -> None:
@@ -185,9 +196,10 @@ class OuterFile:
         self.state = state
 
     def _follow_checkpoint(self) -> None:
-        """Go on with the state that the checkpoint has left, if that has the same contents. Later
-        writes are only in the new log, so they do not matter. Until that log has begun, the newest
-        state is tried instead."""
+        """Try to continue after a WAL checkpoint has overwritten the state that was being read.
+        That succeeds if the checkpointed file has the same contents for the tenant, whatever was
+        written to the new WAL since. If that WAL has not begun yet, the newest state is tried
+        instead."""
         head = self.state.head
         self._current = False
         try:
@@ -207,7 +219,8 @@ class OuterFile:
         return layout.page_count(self.page(1))
 
     def row(self, number: int) -> bytes | None:
-        """Return the verified bytes of a page with its checksum, or None if it has no row."""
+        """Return the stored bytes of the inner page ``number``, followed by their checksum, which
+        has been verified. Return None if the page has no row in the table ``pages``."""
         while self._current:
             try:
                 return self._first if number == 1 else self._search(number)
@@ -249,7 +262,7 @@ class OuterFile:
         return page + _PADDING
 
     def pages(self) -> Iterator[bytes]:
-        """All pages in order, as :meth:`page` gives them."""
+        """Yield all pages of the inner file in order, as :meth:`page` returns them."""
         return map(self.page, range(1, self.page_count + 1))
 
     def _is_free(self, number: int) -> bool:
@@ -313,7 +326,7 @@ class OuterFile:
         raise ViewLost
 
     def has_stages(self) -> bool:
-        """Return whether a large transaction is staged, and has not committed."""
+        """Return whether the file holds parts of a large transaction that has not committed yet."""
         return bool(self.query("SELECT 1 FROM staged LIMIT 1"))
 
     def migrations(self) -> list[AppliedMigration]:
@@ -325,16 +338,17 @@ class OuterFile:
 
 @contextmanager
 def opened(*paths: Path) -> Generator[OuterFile]:
-    """Open the newest state of the files at these paths, which are those of a :class:`WalView`.
-    Raises OSError, and what :meth:`OuterFile.refresh` raises."""
+    """Yield a reader of the newest state of an outer file. ``paths`` are those of the database, its
+    WAL and the WAL's index, or of the database alone if nobody has it open. Raises OSError, and
+    what :meth:`OuterFile.refresh` raises."""
     with closing(OuterFile(_descriptors(paths))) as outer:
         outer.refresh()
         yield outer
 
 
 def state_of(*paths: Path) -> State:
-    """Read only the row of the table ``state``, even if its head is cleared. The arguments and
-    errors are those of :func:`opened`."""
+    """Read only the row of the table ``state``. Unlike :func:`opened`, this also works for a
+    replica that has missed a write. The arguments and the other errors are the same."""
     with closing(WalView(_descriptors(paths))) as view:
         for _ in range(_STATE_TRIES):
             try:
@@ -348,8 +362,9 @@ def state_of(*paths: Path) -> State:
 
 
 def _check_commits(state: State, view: WalView) -> None:
-    """Raise :class:`Touched` unless rqlited has made all commits. Checksums would not show another
-    program's write to a table that has none, or one that puts back an older version of a page."""
+    """Raise :class:`Touched` if SQLite has counted another number of commits than ``state``
+    accounts for, because another program has then written to the file. Page checksums would miss a
+    write to another table, or one that puts back an older version of a page."""
     if state.head is not None and view.commits not in (None, state.commits % (1 << 32)):
         raise Touched(FOREIGN_WRITE)
 
@@ -358,7 +373,7 @@ def _descriptors(paths: Sequence[Path]) -> list[int]:
     files: list[int] = []
     try:
         for path in paths:
-            files.append(os.open(path, os.O_RDONLY))  # noqa: PERF401 (an error must find them)
+            files.append(os.open(path, os.O_RDONLY))  # noqa: PERF401 (closed on an error)
     except OSError:
         WalView(files).close()
         raise
@@ -379,8 +394,8 @@ def checkpoint(path: Path) -> None:
 
 
 def verify(path: Path) -> None:
-    """Read every page of an outer file that nobody has open. Raises :class:`Damaged` and
-    OSError."""
+    """Verify the checksum of every tenant's page in an outer file that nobody has open. Raises
+    :class:`Damaged` and OSError."""
     with opened(path) as outer:
         for _ in outer.pages():
             pass

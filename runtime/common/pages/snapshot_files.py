@@ -30,8 +30,8 @@ SNAPSHOTS: Final = "rsnapshots"
 META: Final = "meta.json"
 FULL_NEEDED: Final = "FULL_NEEDED"
 ASIDE: Final = "torn"
-"""The folder that has the last snapshot that was set aside. It is in the replica's directory,
-beside rqlited's own."""
+"""The name of the folder to which :func:`repair` moves an incomplete first snapshot. It is in the
+replica's directory, next to rqlited's own folder, and keeps only the last such snapshot."""
 
 
 def largest_incremental(max_memory: int) -> int:
@@ -47,9 +47,13 @@ def require_full_snapshot(files: ReplicaFiles) -> None:
 
 
 def snapshot_end(files: ReplicaFiles) -> tuple[int, int]:
-    """Term and index of the last entry that the newest snapshot includes; 0 if there is none."""
-    found = (_order(path.parent) for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
-    return max(((order[0], order[1]) for order in found if order is not None), default=(0, 0))
+    """Return the term and the index of the last log entry that the newest snapshot includes, or (0,
+    0) if there is no snapshot."""
+    ends = (
+        _term_and_index(path.parent)
+        for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}")
+    )
+    return max(((order[0], order[1]) for order in ends if order is not None), default=(0, 0))
 
 
 def snapshot_index(files: ReplicaFiles) -> int:
@@ -57,8 +61,8 @@ def snapshot_index(files: ReplicaFiles) -> int:
 
 
 def incoming_bytes(files: ReplicaFiles) -> int:
-    """How much rqlited has written of a snapshot that it is receiving or taking. Raises OSError if
-    that is finished just now."""
+    """Return how many bytes rqlited has written of a snapshot that it is receiving or taking.
+    Raises OSError if the snapshot is completed during this call."""
     return sum(path.stat().st_size for path in files.rqlite.joinpath(SNAPSHOTS).glob("*/*.data"))
 
 
@@ -66,23 +70,25 @@ def snapshot_file(files: ReplicaFiles) -> Path | None:
     """The SQLite file from which the next start restores the database. None if there is no
     snapshot, or if one is under way or has failed."""
     folder = files.rqlite / SNAPSHOTS
-    found = [path.parent.name for path in folder.glob(f"*-*-*/{META}")]
-    if len(found) != 1 or folder.joinpath(FULL_NEEDED).exists():
+    names = [path.parent.name for path in folder.glob(f"*-*-*/{META}")]
+    if len(names) != 1 or folder.joinpath(FULL_NEEDED).exists():
         return None
-    return folder / f"{found[0]}.db"
+    return folder / f"{names[0]}.db"
 
 
 def snapshot_directories(files: ReplicaFiles) -> list[Path]:
     """Return the directories of the snapshots that rqlited has published, the oldest first."""
     folders = (path.parent for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
-    ordered = sorted((order, path) for path in folders if (order := _order(path)) is not None)
+    ordered = sorted(
+        (order, path) for path in folders if (order := _term_and_index(path)) is not None
+    )
     return [path for _, path in ordered]
 
 
 def delete_all_except(directory: Path, file: Path) -> None:
-    """Leave a stopped replica only this snapshot's directory and SQLite file. rqlited would apply
-    a write-ahead log beside them, and fail on a snapshot that was partly deleted. Raises
-    OSError."""
+    """Delete everything in a stopped replica's folder of snapshots, except one snapshot's
+    ``directory`` and its SQLite ``file``. rqlited would otherwise apply a leftover write-ahead log,
+    or fail on a snapshot that was partly deleted. Raises OSError."""
     for path in {*directory.parent.iterdir()} - {directory, file}:
         if path.is_dir():
             shutil.rmtree(path)
@@ -111,9 +117,9 @@ def snapshot_bytes(files: ReplicaFiles) -> int:
 
 
 def is_unfinished(files: ReplicaFiles) -> bool:
-    """Whether some pages of the newest snapshot are still in its write-ahead log. rqlited
-    checkpoints that by closing a connection, which reports no error. It then restores and sends the
-    file alone, as if that were complete."""
+    """Return whether some pages of the newest snapshot are still in its write-ahead log. rqlited
+    does not notice if its checkpoint of that log fails, and would then restore and send the
+    snapshot's SQLite file alone, as if that were complete."""
     snapshot = newest_snapshot(files)
     try:
         return snapshot is not None and snapshot[1].stat().st_size > 0
@@ -122,16 +128,16 @@ def is_unfinished(files: ReplicaFiles) -> bool:
 
 
 def repair(files: ReplicaFiles) -> str:
-    """Repair a torn snapshot, and return a description of the repair. The result is empty if no
-    repair was needed or possible. Raises OSError (disk)."""
-    found = [
+    """Repair a snapshot whose ``meta.json`` a crash has left unreadable, and return a description
+    of the repair. The result is empty if no repair was needed or possible. Raises OSError."""
+    snapshots = [
         path
         for path in files.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")
         if path.joinpath(META).exists()
     ]
-    intact = {path: meta for path in found if (meta := _read(path)) is not None}
-    torn = [path for path in found if path not in intact]
-    if len(torn) != 1 or (order := _order(torn[0])) is None:
+    intact = {path: meta for path in snapshots if (meta := _read_meta(path)) is not None}
+    torn = [path for path in snapshots if path not in intact]
+    if len(torn) != 1 or (order := _term_and_index(torn[0])) is None:
         # Only a single torn snapshot has been seen so far. Leave anything else to an operator.
         return ""
     (path,) = torn
@@ -175,7 +181,7 @@ def _voters_since(files: ReplicaFiles, since: int, term: int, index: int) -> dic
     return {}
 
 
-def _read(path: Path) -> dict[str, Any] | None:
+def _read_meta(path: Path) -> dict[str, Any] | None:
     try:
         meta = json.loads(path.joinpath(META).read_bytes())
         return meta if isinstance(meta["Term"], int) and isinstance(meta["Index"], int) else None
@@ -183,7 +189,7 @@ def _read(path: Path) -> dict[str, Any] | None:
         return None
 
 
-def _order(path: Path) -> tuple[int, int] | None:
+def _term_and_index(path: Path) -> tuple[int, int] | None:
     """Return the term and index in a snapshot's name, ``<term>-<index>-<milliseconds>``, or None
     for any other name."""
     parts = path.name.split("-")

@@ -24,7 +24,7 @@ from runtime.common.pages.layout import EMPTY_HEAD
 from runtime.common.pages.outer import OuterFile
 
 MAX_BYTES: Final = 64 << 10
-"""The largest result of :func:`packed`."""
+"""The maximum size of the encoded page numbers that :func:`packed` returns."""
 _RANGE: Final = struct.Struct(">II")
 _CHECKSUM_BYTES: Final = 4
 _SINCE: Final = (
@@ -34,8 +34,9 @@ _SINCE: Final = (
 
 
 def packed(numbers: Iterable[int]) -> bytes:
-    """Encode page numbers for the column ``pages``, as ranges that are followed by a checksum. If
-    the ranges are too many, they become one that covers them all."""
+    """Encode page numbers for the column ``trail.pages``, as ranges followed by a checksum. If the
+    result would exceed :data:`MAX_BYTES`, a single range from the lowest to the highest number is
+    encoded instead."""
     ranges: list[list[int]] = []
     for number in sorted(numbers):
         if ranges and ranges[-1][1] >= number - 1:
@@ -49,7 +50,8 @@ def packed(numbers: Iterable[int]) -> bytes:
 
 
 def has_begun(outer: OuterFile) -> bool:
-    """Return whether the file has a trail, or will get one with its first write."""
+    """Return whether the file records its changed pages in the table ``trail``, or is empty and
+    will begin to do so with its first write."""
     if outer.state.head == EMPTY_HEAD:
         return True
     has_table = outer.query("SELECT 1 FROM sqlite_schema WHERE name = 'trail'")

@@ -16,14 +16,15 @@ import apsw
 from attrs import define
 
 STEP: Final = 4 << 20
-"""A temporary file stays in memory up to this many bytes, and then takes disk space in such
-steps."""
+"""A temporary file stays in memory up to this many bytes. Once it is on the disk, space is
+accounted for it in steps of this size."""
 _NAMES: Final = count()
 
 
 class NoRoom(Exception):
-    """A temporary file cannot grow, and the connection must be closed. ``disk`` is True if the disk
-    is short of space, and False if the connection has used up its allowance."""
+    """Raised if a temporary file cannot grow, after which the connection must be closed. ``disk``
+    is True if the disk is short of space, and False if the connection has reached its limit for
+    temporary files."""
 
     def __init__(self, detail: str, *, disk: bool) -> None:
         super().__init__(detail)
@@ -31,8 +32,9 @@ class NoRoom(Exception):
 
 
 class File:
-    """The methods of ``apsw.VFSFile`` that have nothing to do for a file that nobody shares, and
-    that need not survive a crash."""
+    """A base class for files that nobody shares, and that need not survive a crash. It implements
+    the methods of ``apsw.VFSFile`` that have nothing to do for such a file, such as locking and
+    syncing."""
 
     def xLock(self, level: int) -> None:
         pass
@@ -71,9 +73,9 @@ class Scratch:
         max_bytes: The limit for all files together; 0 means no limit.
         keep_free: The bytes that must stay free on the disk.
         enabled: Whether files may move to the disk at present.
-        used: The bytes that they have taken there.
-        reserve_bytes: How much they may take of the disk reserve. While they need no more than
-            this, a quarter of it must stay free in place of ``keep_free``.
+        used: The bytes that the files have taken on the disk.
+        reserve_bytes: How much the files may take of the disk reserve. While they need no more
+            than this, only a quarter of this amount must stay free, in place of ``keep_free``.
         failure: The exception of a write that has failed, if any has. SQLite may then have been
             unable to roll back, so nothing that the connection has written can be trusted.
     """
@@ -95,7 +97,9 @@ class Scratch:
         return None
 
     def take(self, descriptor: int, size: int) -> None:
-        """Account for ``size`` more bytes in a file. Raises :class:`NoRoom`."""
+        """Count ``size`` more bytes of disk space for the temporary file ``descriptor``. Raises
+        :class:`NoRoom` if that exceeds ``max_bytes``, or would leave too little of the disk
+        free."""
         if 0 < self.max_bytes < self.used + size:
             raise NoRoom(f"its temporary files need more than {self.max_bytes} bytes", disk=False)
         disk = os.fstatvfs(descriptor)
@@ -172,7 +176,8 @@ class TemporaryFile(File):
 
 
 class _Vfs(apsw.VFS):
-    """The files of one connection."""
+    """The SQLite VFS of one connection. It opens ``main`` as the main database, a file in
+    ``attached`` by its name, and a :class:`TemporaryFile` for anything else."""
 
     def __init__(self, main: File, scratch: Scratch, attached: dict[str, File]) -> None:
         self.name = f"torpor-{next(_NAMES)}"
@@ -188,7 +193,7 @@ class _Vfs(apsw.VFS):
         return False
 
     def xDelete(self, filename: str, syncdir: bool) -> None:
-        """A temporary file vanishes when it is closed."""
+        """Do nothing, because a temporary file vanishes when it is closed."""
 
     def xOpen(self, name: Any, flags: list[int]) -> Any:
         file, self._main = self._main or TemporaryFile(self._scratch), None
@@ -199,7 +204,8 @@ class _Vfs(apsw.VFS):
 
 
 def connect(main: File, scratch: Scratch, attached: dict[str, File] | None = None) -> Any:
-    """Open an ``apsw.Connection`` whose main database is this file. Closing the connection closes
-    the file. ``ATTACH`` takes its file out of ``attached``, by its name."""
+    """Open an ``apsw.Connection`` whose main database is the file ``main``, which is closed with
+    the connection. An ``ATTACH`` statement looks its file name up in ``attached``, and removes that
+    entry."""
     vfs = _Vfs(main, scratch, {} if attached is None else attached)
     return apsw.Connection("main", flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs.name)

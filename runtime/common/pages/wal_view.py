@@ -19,42 +19,50 @@ from runtime.common.pages.layout import PAGE, empty_file
 from runtime.common.pages.vfs import File
 
 _INDEX: Final = struct.Struct("=8xIB3xII8x8s8x")
-"""A header of the index: commits, whether it is initialized, frames, pages, salt. It is stored
-twice."""
+"""The header of the WAL index, which SQLite stores twice. The fields read here are its count of
+commits, whether it is initialized, the number of frames, the database's size in pages, and the
+salt."""
 _STAMP: Final = struct.Struct("=?3xI")
 _STAMP_AT: Final = 120
-"""SQLite locks the eight bytes at this offset of the index, but never reads or writes them."""
+"""The offset in the WAL index at which :func:`stamp` stores its value. SQLite locks the eight bytes
+there, but never reads or writes them."""
 _SALT: Final = slice(32, 40)
 _BACKFILL: Final = struct.Struct("=128xI")
-"""How many frames a checkpoint has begun to copy into the database file."""
+"""Extracts from the WAL index how many frames a checkpoint has begun to copy into the database
+file."""
 _FIRST_FRAME: Final = 34
-"""In the first block of the index, its header takes the place of this many page numbers."""
+"""How many slots for page numbers the header takes up in the first block of the WAL index."""
 _BLOCK_FRAMES: Final = 4096
 _BLOCK_BYTES: Final = 1 << 15
 _LOG_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
 _READ_AHEAD: Final = 32
-"""How many pages are read at once, if a read follows closely on the one before it."""
-_CLOSE: Final = 4
+"""How many pages are read from the database file at once, if the requested page lies shortly after
+the last one that was read."""
+_NEARBY_PAGES: Final = 4
 _RECENT_FRAMES: Final = 64
 
 
 class ViewLost(Exception):
-    """The state that the connection has been reading does not exist any more."""
+    """Raised if the committed state that is being read is no longer available, as after a
+    checkpoint, or if rqlited is just changing the WAL index."""
 
 
 class FilesReplaced(Exception):
-    """rqlited has deleted these files. It makes new ones when it starts or installs a snapshot."""
+    """Raised if rqlited has deleted the files that are being read. It makes new ones when it
+    starts, or installs a snapshot."""
 
 
 class _Header(NamedTuple):
-    """A committed state: the salt of the log, its frames, and the pages of the database."""
+    """Identifies a committed state by the WAL's salt, the number of committed frames in the WAL,
+    and the database's size in pages."""
 
     salt: bytes
     frames: int
     pages: int
     commits: int | None = None
-    """See :attr:`WalView.commits`."""
+    """How many transactions have led to this state, or None if that is unknown; see
+    :attr:`WalView.commits`."""
 
 
 def stamp(index: int, commits: int) -> bool:
@@ -83,15 +91,17 @@ class WalView(File):
         self._frames = 0
         self._size = 0
         self._newest: dict[int, int] = {}
-        """Page number → its last frame in this state."""
+        """Maps the number of each page in the WAL to the last frame that has it, up to the state
+        that is being read."""
         self._ahead = 0, b""
         """The pages that were read ahead from the database file: the number of the first, and their
         bytes."""
         self._last_read = 0
         self._counter = 0
         self.commits: int | None = None
-        """How many transactions have led to this state, modulo 2**32. It is None if that is
-        unknown, because there is no index with a :func:`stamp`, or after :meth:`rewind`."""
+        """How many transactions the database had committed at this state, modulo 2**32. It is None
+        if that is unknown, because there is no WAL index with a :func:`stamp`, or after
+        :meth:`rewind`."""
 
     def close(self) -> None:
         files, self._files = self._files, []
@@ -99,7 +109,7 @@ class WalView(File):
             os.close(file)
 
     def is_newest(self) -> bool:
-        """Whether nothing has been committed since this state."""
+        """Return whether rqlited has committed nothing since the state that this view shows."""
         try:
             return not self._live or self._header()[:2] == (self._salt, self._frames)
         except ViewLost:
@@ -121,8 +131,9 @@ class WalView(File):
         self._move(self._newest_state().salt, 0, 0)
 
     def recent_page(self, number: int) -> bytes:
-        """Return the newest version of a page that most commits write. This usually reads only the
-        end of the index, so nothing else may be read afterwards. Raises as :meth:`refresh` does."""
+        """Return the newest version of a page, quickly if a recent commit has written it. This
+        usually reads only the end of the WAL index, so the view must not be used for other pages
+        afterwards. Raises as :meth:`refresh` does."""
         self._salt, frames, _, self.commits = self._newest_state()
         self._newest = {}
         self._ahead = 0, b""
@@ -158,7 +169,7 @@ class WalView(File):
             return pages[at : at + PAGE]
         if not self._files:
             return empty_file()[(number - 1) * PAGE : number * PAGE]
-        count = _READ_AHEAD if 0 < number - self._last_read <= _CLOSE else 1
+        count = _READ_AHEAD if 0 < number - self._last_read <= _NEARBY_PAGES else 1
         self._last_read = number + count - 1
         pages = self._checked(os.pread(self._files[0], count * PAGE, (number - 1) * PAGE))
         if count > 1:
@@ -166,7 +177,8 @@ class WalView(File):
         return pages[:PAGE]
 
     def _checked(self, data: bytes) -> bytes:
-        """Return bytes that were just read, unless a checkpoint may have overwritten them."""
+        """Return ``data``, which was just read from the files. Raises :class:`ViewLost` if a
+        checkpoint may have overwritten those bytes with a later state."""
         if self._live:
             head = os.pread(self._files[2], _BACKFILL.size, 0)
             if head[_SALT] != self._salt or _BACKFILL.unpack(head)[0] > self._frames:
@@ -192,8 +204,8 @@ class WalView(File):
             if len(numbers) != 4 * count:
                 self._salt = b""
                 raise ViewLost
-            found = range(self._frames, self._frames + count)
-            self._newest.update(zip(memoryview(numbers).cast("I"), found, strict=True))
+            frame_numbers = range(self._frames, self._frames + count)
+            self._newest.update(zip(memoryview(numbers).cast("I"), frame_numbers, strict=True))
             self._frames += count
 
     # The methods of apsw.VFSFile.

@@ -1,8 +1,9 @@
-"""What the gateway knows of a client's request besides its work: its caller, limits and fate.
+"""Describes a client's request while the gateway serves it: who sent it, its deadline and other
+limits, and whether it may have written. The SQL or other work that it requests is defined in
+:mod:`runtime.common.sql.work`.
 
-If any attempt may have written, the call's error says so, even if a later attempt certainly did
-nothing.
-"""
+The gateway may make several attempts at one request. If any attempt may have written, the error for
+the client says so, even if a later attempt certainly did nothing."""
 
 from __future__ import annotations
 
@@ -24,11 +25,13 @@ from runtime.common.requests.shares import Shares, Tenant
 APPLICATION: Final = b"x-torpor-application"
 """The header in which a client names its application."""
 SCHEMA: Final = b"x-torpor-schema"
-"""The number of the migration that the client's database must have, or ``any``."""
+"""The header in which a client names the number of a migration that its database must have. With
+the value ``any``, the database is used as it is, and is not migrated first."""
 _SCHEMA: Final = re.compile(rb"[0-9]{1,9}")
 CREATE: Final = b"x-torpor-create"
-"""With the value ``never``, the request's statements do not create their database. This is a header
-because 0.5.0 ignores an unknown header, but rejects an unknown member of a body."""
+"""The header with which a client forbids its statements to create a missing database, by the value
+``never``. It is a header because Torpor 0.5.0 ignores an unknown header, but rejects an unknown
+field in a JSON body."""
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
 NO_APP: Final = "(operator)"
@@ -36,12 +39,14 @@ NO_APP: Final = "(operator)"
 this name."""
 
 ByName = Mapping[bytes, bytes]
-"""The headers of a request. Their names are in lower case."""
+"""The HTTP headers of a request: maps each name, in lower case, to its value."""
 Sink = Callable[[bytes], Awaitable[None]]
-"""Takes the next chunk of a file, and returns when its client is ready for more."""
+"""A function that sends the next chunk of a file to the client, and returns when the client is
+ready for more."""
 
 
 CLIENTS: Final = "/v1/database/"
+"""The URL prefix of all endpoints other than the management endpoints."""
 
 
 def public_path(path: str) -> str:
@@ -50,49 +55,53 @@ def public_path(path: str) -> str:
 
 
 class Validity(msgspec.Struct, frozen=True, array_like=True):
-    """What can end a key or token after it was accepted. It has no secret, and travels with a
-    forwarded call, so that the worker in whose queue the call waits can check it too."""
+    """The facts needed to check later whether an accepted API key or token has expired or been
+    revoked. They contain no secret, and are sent with a forwarded call, so that the receiving
+    worker can repeat the check after the call has waited there."""
 
     expires: float
-    """Unix seconds, or infinity."""
+    """When the key or token expires, in Unix seconds, or infinity if it never does."""
     sha256: bytes = b""
-    """The digest of an API key. It is empty for a token."""
+    """The SHA-256 of the API key. It is empty for a token."""
     generation: int = 0
-    """The token generation in which the cluster has issued a token (P24)."""
+    """For a token that the cluster has issued, the value of its database's revocation counter at
+    that time. Raising the counter revokes the token (P24)."""
     secret: str = ""
-    """The id of the cluster secret that has signed such a token."""
+    """For a token that the cluster has issued, the id of the cluster secret that signed it."""
 
 
 def _always_valid() -> None:
-    """The check of a caller that nothing revokes."""
+    """Do nothing. This is :attr:`Caller.check` for a caller that cannot expire or be revoked."""
 
 
 class Caller(msgspec.Struct, frozen=True):
-    """The application that calls, and what it may do."""
+    """The authenticated sender of a request: its application, and what its key or token allows."""
 
     app: str
     scope: str = "admin"
     """What the key allows: one of :data:`protocol.wire.records.SCOPES`."""
     key_id: str = ""
     forwarded: bool = False
-    """Another gateway or worker has already checked the key."""
+    """Whether the request was forwarded by another gateway or worker, which has already checked the
+    key."""
     databases: str = "*"
-    """The pattern of the names that the key opens (R24)."""
+    """A glob pattern for the names of the databases that the key may access (R24)."""
     charge: Callable[[str], None] | None = None
-    """Charges the request to this database's share of the application's rate, if there is a rate
-    (R69). Raises :class:`ApiError`."""
+    """If the application has a rate limit, a function that counts the request against the named
+    database's share of that limit (R69). It raises :class:`ApiError` if the share is used up."""
 
     incarnation: str = ""
-    """The only incarnation that the caller may open, if it has a token that the cluster issued.
-    Such a token cannot create a database (R90)."""
+    """If the caller has a token that the cluster issued, the id of the only database that it may
+    access. Otherwise this is empty. Such a token cannot create a database (R90)."""
     operator: bool = False
-    """The key is an operator's. It acts as an admin key of the application that the request names,
-    and ``app`` is :data:`NO_APP` if there is none."""
+    """Whether the key is an operator key. Such a key acts as an admin key of the application that
+    the request names. If the request names none, ``app`` is :data:`NO_APP`."""
     credential: str = ""
-    """A digest of its key or token, in 24 hexadecimal digits. Unlike ``key_id``, it tells two
-    tokens apart. Empty for the node's own calls."""
+    """A digest of the caller's key or token, in 24 hexadecimal digits. Unlike ``key_id``, it
+    distinguishes two tokens. It is empty for calls that the node itself makes."""
     validity: Validity | None = None
-    """None for the node's own calls, which nothing revokes."""
+    """What is needed to check again that the key or token is still valid. It is None for calls that
+    the node itself makes, which cannot be revoked."""
     row_limit: int = 0
     """The most rows that one transaction may change, or 0 if there is no limit. A caller with a
     limit may not change a schema either."""
@@ -103,12 +112,14 @@ class Caller(msgspec.Struct, frozen=True):
     (``specs/design/security.md#when-a-credential-is-checked``)."""
 
     def unchecked(self) -> Caller:
-        """Return this caller for cleaning up after it, which a revocation must not prevent."""
+        """Return a copy of this caller that is never checked for expiry or revocation. Use it to
+        clean up after a request, which a revocation must not prevent."""
         return msgspec.structs.replace(self, validity=None, check=_always_valid)
 
     @property
     def who(self) -> tuple[str, str, str, str]:
-        """The fields of its :class:`runtime.common.operations.declaration.Identity`."""
+        """The caller's key id, application, scope and pattern of databases, which are the fields of
+        a :class:`runtime.common.operations.declaration.Identity`."""
         if self.operator:
             return self.key_id, "", "operator", "*"
         return self.key_id, self.app, self.scope, self.databases
@@ -120,57 +131,67 @@ class Caller(msgspec.Struct, frozen=True):
         return not self.incarnation or self.incarnation == incarnation
 
     def opens(self, name: str) -> bool:
+        """Return whether the caller's key or token may access the database with this name."""
         return self.databases == "*" or fnmatchcase(name, self.databases)
 
     def may(self, scope: str) -> bool:
+        """Return whether the caller has this scope, or a higher one."""
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
 
 
 class Doubt(msgspec.Struct):
-    """Whether a write of one call may have happened."""
+    """Records whether a call may have written. All attempts at the call share this object."""
 
     exists: bool = False
-    """One of its attempts has committed, or may have."""
+    """Whether one of the call's attempts has committed, or may have committed."""
 
 
 CLIENT_LEFT: Final = "the client has left"
 
 
 class Ticket(msgspec.Struct, eq=False):
-    """The admission of one request to a worker (:mod:`runtime.gateway.callers.admission`). All
-    calls that are derived from the request share it."""
+    """The mutable state of one request that a worker has admitted, such as the resources that it
+    holds (:mod:`runtime.gateway.callers.admission`). All :class:`Call` objects of the request share
+    one ticket."""
 
     tenant: Tenant = ("", "")
-    """Whom the request is charged to."""
+    """The application and database against whose share of the worker's resources the request
+    counts."""
     database: str = ""
-    """The request's database, once :func:`checked` has seen its name."""
+    """The name of the request's database. It is empty until :func:`checked` has validated the
+    name."""
     readmit: Callable[[Ticket, str], None] | None = None
-    """Charges the request to another database. It is set while ``tenant`` is only a guess."""
+    """A function that moves the request to the share of the named database. It is set if ``tenant``
+    was only guessed, before the request's body had been parsed."""
     essential: bool = False
-    """The request continues a transaction or is administrative, so a full pool must not reject
-    it."""
+    """Whether the request continues a transaction or is administrative. If the worker's pool of
+    requests is full, such a request falls back on a small reserve pool."""
     waits: bool = False
-    """The request is a long poll."""
+    """Whether the request is a long poll, which waits until there is something new."""
     pool: Shares | None = None
-    """The pool of which it holds a unit, or None if it is not in flight."""
+    """The pool in which the request occupies one slot, or None if the request is not in flight."""
     bytes: int = 0
-    """The bytes of its body that count towards its tenant's share."""
+    """How many bytes of the request's body count against its tenant's share of the memory for
+    request bodies."""
     problem: str = ""
-    """The type of the worst error that the response reports within its body, as Hrana and sessions
-    do with the status 200. See :meth:`report`."""
+    """The problem type of the worst error inside a response that has the HTTP status 200, as those
+    of sessions and of libSQL's Hrana protocol do. It is empty without an error. See
+    :meth:`report`."""
     leader: str = ""
     """The peer id of the node that has served the request as its database's leader, or as a relay
     to it. It is empty if no leader was needed."""
     cancelled: str = ""
-    """Why the request's work should end, or empty. The work ends at its next :meth:`Call.check`, so
-    a write that may have been sent always runs to its end."""
+    """The reason why the request was cancelled, or empty if it was not. Its work ends only at the
+    next :meth:`Call.check`, so a write that may have been sent always runs to its end."""
     progress_at: float = -math.inf
-    """The loop time of the last :meth:`Call.report_progress`."""
+    """When :meth:`Call.report_progress` last restarted the timeout, on the event loop's clock."""
     on_progress: Callable[[], None] | None = None
-    """Notifies the worker that has forwarded the request, which has a deadline of its own."""
+    """For a forwarded request, a function that reports progress to the forwarding worker, so that
+    it extends its own deadline too."""
 
     def report(self, problem: str) -> None:
-        """Note an error within the response. The server's failures outweigh the client's."""
+        """Record the type of an error that the response's body reports. The first error is kept,
+        unless a later one is a server error (5xx)."""
         if not self.problem or status_and_title(problem)[0] >= 500:
             self.problem = problem
 
@@ -180,13 +201,15 @@ class Access(msgspec.Struct, frozen=True):
 
     operation: str
     arguments: Mapping[str, str | None]
-    """It has the database's ``name``, and neither a secret nor a tenant's value."""
+    """The arguments for the audit entry. They include the database's ``name``, and must contain
+    neither a secret nor a value from a tenant's data."""
     outcome: str = ""
-    """``ok`` or a problem type. If it is empty, the outcome is that of the call."""
+    """``ok`` or a problem type. If it is empty, the outcome of the whole call is logged."""
 
 
 class Call(msgspec.Struct, frozen=True):
-    """One request."""
+    """One request that the gateway is serving: its caller, body and deadline, and the flags that
+    decide where it runs and whether it may be repeated."""
 
     caller: Caller
     request_id: str
@@ -196,49 +219,57 @@ class Call(msgspec.Struct, frozen=True):
     timeout_s: float
     """The timeout in seconds. It appears in the error message, and ``deadline`` enforces it."""
     base_deadline: float
-    """The :attr:`deadline` of a call that has reported no progress."""
+    """When the call times out unless progress extends its :attr:`deadline`, on the event loop's
+    clock."""
     writes: bool = False
     """Whether the call may write, in which case it may have written even when it fails."""
     idempotency_key: str = ""
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
-    """The name of the call's database, which :func:`checked` adds."""
+    """The database names that :func:`checked` has accepted for this call, and has counted against
+    the rate limit."""
     creates: bool = False
-    """Whether its database is created if there is none (R23). For a client's statements, only
-    :mod:`runtime.gateway.api.missing` sets this."""
+    """Whether the call creates its database if that does not exist (R23). For a client's
+    statements, only :mod:`runtime.gateway.api.missing` sets this."""
     never_creates: bool = False
     """The client has forbidden its statements to create their database (:data:`CREATE`)."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""
     awake: bool = False
-    """Another member has the database awake, so wait only briefly at a closed gate. A member whose
-    rqlited does not start would otherwise delay the search for the leader."""
+    """Whether the database is known to be awake on another node. If so, the call waits only briefly
+    for the local replica to accept queries, because an rqlited that does not start would otherwise
+    delay the search for the leader."""
     relay: bool = False
-    """The first gateway cannot reach the leader, so this member forwards it once more."""
+    """Whether the receiver of this forwarded call is to forward it once more, because the gateway
+    that the client has contacted cannot reach the leader."""
     stand_in: bool = False
-    """A follower may serve it, because nobody has answered as the leader."""
+    """Whether a follower's gateway may serve the call in place of the leader's, because no gateway
+    has responded as the leader."""
     settling: bool = False
-    """Whether the call's session is unreachable, so that the call only resolves the outcome of its
-    step."""
+    """Whether the worker that has the call's session is unreachable. The call then runs no
+    statements, and only finds out whether its step of the session has committed."""
     passive: bool = False
-    """The call is no use of its database, so it neither keeps that awake nor wakes it. It fails
-    with ``busy`` if it finds a database that is falling asleep."""
+    """Whether the call does not count as a use of its database, so that it neither wakes the
+    database nor keeps it awake. It fails with ``busy`` if the database is about to hibernate."""
     schema: int = 0
-    """Its statements run only if the database has the migration with this number."""
+    """The number of a migration that the database must have for the call's statements to run, or 0
+    if there is no such requirement."""
     schema_digest: str = ""
-    """If not empty, that migration must have this digest."""
+    """If this is not empty, the migration with the number ``schema`` must also have this digest."""
     migrates: bool = True
-    """A database that is behind its set is migrated first."""
+    """Whether a database that lacks migrations of its migration set is migrated before the call's
+    statements run."""
     extendable: bool = False
     """Whether progress in the replication of a large change starts the timeout again. That holds
     for migrations, sessions and libSQL's streams. Other calls have a fixed deadline (R37)."""
     sink: Sink | None = None
-    """Receives the response, if the response is a file."""
+    """If the response is a file, the function that sends its chunks to the client."""
     ticket: Ticket = msgspec.field(default_factory=Ticket)
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
-    """See :meth:`audit`."""
+    """The operation name and the arguments of each change that :meth:`audit` has recorded for the
+    audit log."""
     accesses: list[Access] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """The accesses that the gateway writes to the audit log when the call ends."""
     address: str = ""
@@ -252,16 +283,17 @@ class Call(msgspec.Struct, frozen=True):
         return extended if extended > self.base_deadline else self.base_deadline
 
     def report_progress(self, now: float) -> None:
-        """Start the timeout of an :attr:`extendable` call again, on every node that it has
-        passed. A call that has timed out stays so, because its client may have the error.
-        ``now`` is the loop time."""
+        """Restart the timeout of an :attr:`extendable` call at ``now`` (on the event loop's clock),
+        both here and in the workers that have forwarded it. A call that has already timed out is
+        not extended, because its client may have received the error."""
         if self.extendable and now < self.deadline:
             self.ticket.progress_at = now
             if self.ticket.on_progress is not None:
                 self.ticket.on_progress()
 
     def with_timeout(self, seconds: float, now: float) -> Call:
-        """Return this call with another timeout, which starts at the loop time ``now``."""
+        """Return a copy of this call that times out ``seconds`` after ``now``, which is a time on
+        the event loop's clock."""
         return msgspec.structs.replace(self, timeout_s=seconds, base_deadline=now + seconds)
 
     def audit(self, operation: str, **arguments: str | float | None) -> None:
@@ -270,14 +302,15 @@ class Call(msgspec.Struct, frozen=True):
         self.changes.append((operation, arguments))
 
     def check(self) -> None:
-        """Raise :class:`ApiError` if the credential has ended (see :attr:`Caller.check`), or if the
-        request was cancelled. Neither prevents the cleanup after a caller."""
+        """Raise :class:`ApiError` if the caller's key or token has expired or been revoked, or if
+        the request was cancelled. A call whose caller is :meth:`Caller.unchecked` always passes."""
         self.caller.check()
         if self.ticket.cancelled and self.caller.validity is not None:
             raise ApiError("rejected", self.ticket.cancelled, code="SQLITE_INTERRUPT")
 
     def failure(self, problem: ApiError) -> ApiError:
-        """The error for the client: ``problem``, marked as in doubt if an earlier attempt is."""
+        """Return the error to send to the client: ``problem``, with ``may_have_committed`` set if
+        an earlier attempt at this call may have written."""
         if self.doubt.exists and not problem.may_have_committed:
             return evolve(problem, may_have_committed=True)
         return problem
@@ -300,14 +333,15 @@ class Call(msgspec.Struct, frozen=True):
 
     @property
     def too_late(self) -> str:
+        """The error message for this call if it times out."""
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
         """Return this call with what its headers ``X-Torpor-Create`` and ``X-Torpor-Schema``
         require. Raises :class:`ApiError` if one is malformed."""
         call = self
-        if (create := headers.get(CREATE)) is not None:
-            if create != b"never":
+        if (create_header := headers.get(CREATE)) is not None:
+            if create_header != b"never":
                 raise ApiError("bad-request", "X-Torpor-Create must be never, or be left out")
             call = msgspec.structs.replace(call, never_creates=True)
         if (schema := headers.get(SCHEMA)) is None:

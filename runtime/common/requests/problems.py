@@ -14,19 +14,20 @@ from typing import Any, Final
 import orjson
 from attrs import frozen
 
-_SHORTENED: Final = 200
+_SHORTENED_CHARACTERS: Final = 200
 PREFIX: Final = "urn:torpor:problem:"
 PROBLEM: Final = "application/problem+json"
 LOST_NODE: Final = "this gateway's node has stopped or hangs: retry, or use another node"
-"""The detail of ``stopping`` in a worker that has lost its node."""
+"""The message of the error ``stopping``, for a worker that gets no more messages from its node."""
 _IN_DOUBT: Final = (
     "it may have happened, or may still happen: repeat it only with its idempotency key"
 )
 """The advice for a write whose outcome is unknown. It is appended only when the error is sent,
-because other dialects give other advice, and because the outcome may become known before that."""
+because other APIs, such as libSQL's, give other advice, and because the outcome may become known
+before then."""
 
 _TABLE: Final[dict[str, tuple[int, str]]] = {
-    # The request.
+    # Errors in the request, and failures while it runs.
     "bad-request": (400, "The request is not understood"),
     "invalid-name": (400, "The database's name is not valid"),
     "sql-error": (400, "SQLite refused the statement"),
@@ -55,14 +56,14 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "internal-error": (500, "The gateway failed"),
     "storage-failed": (500, "The database's storage failed"),
     "storage-low": (507, "The node's disk is nearly full"),
-    # The database, now.
+    # The database or the gateway cannot serve the request at present.
     "unavailable": (503, "The database cannot answer now"),
     "may-have-committed": (503, "The outcome of the write is not known"),
     "busy": (503, "Too many requests at once"),
     "stopping": (503, "This gateway is stopping"),
     "schema-behind": (503, "The database lacks a migration that the request needs"),
     "query-timeout": (504, "The query took too long"),
-    # From the node: creation and wake.
+    # Errors with which the node responds when a database is to be created or woken.
     "insufficient-nodes": (503, "Too few nodes can host the database"),
     "not-a-member": (503, "This node does not host the database"),
     "not-leading": (503, "This node does not lead the database"),
@@ -70,7 +71,7 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "max-databases": (503, "The node has reached its limit of databases"),
     "instance-failed": (503, "rqlited did not start"),
     "create-timeout": (504, "The database was not created in time"),
-    # From the node: an operator's command.
+    # Errors with which the node responds to an operation, and the timeout of a wake.
     "rejected": (409, "The node has rejected the operation"),
     "migration-failed": (409, "The rehearsal of a migration has failed"),
     "wake-timeout": (504, "The database did not open in time"),
@@ -104,7 +105,8 @@ NODE: Final = frozenset(
         "wake-timeout",
     }
 )
-"""The types that the node can give when a database cannot be opened."""
+"""The problem types with which the node can respond to a worker's request to create or wake a
+database."""
 TYPES: Final = frozenset(_TABLE)
 RETRY_AFTER: Final = frozenset(
     {
@@ -120,23 +122,24 @@ RETRY_AFTER: Final = frozenset(
         "create-timeout",
     }
 )
-"""Types whose cause usually passes within about a second."""
+"""The problem types whose cause usually passes within about a second, so that a client should
+retry."""
 
 
 def shortened(detail: str) -> str:
-    """The beginning of an error's text, which may quote a whole statement. This is for a response
-    that repeats the error for each of thousands of statements."""
-    return detail if len(detail) <= _SHORTENED else f"{detail[:_SHORTENED]}…"
+    """Return an error message cut to 200 characters. A message may quote a whole statement, and
+    some responses repeat it for each of thousands of statements."""
+    return detail if len(detail) <= _SHORTENED_CHARACTERS else f"{detail[:_SHORTENED_CHARACTERS]}…"
 
 
 def is_known(kind: str) -> bool:
-    """Whether this release has a problem of this type."""
+    """Return whether this release of Torpor defines the problem type ``kind``."""
     return kind in _TABLE
 
 
 def status_and_title(kind: str) -> tuple[int, str]:
-    """The HTTP status and the title of a type. An unknown type, from a newer node, counts as
-    unavailable."""
+    """Return the HTTP status and the title of the problem type ``kind``. An unknown type, which a
+    newer node may send, gets those of ``unavailable``."""
     return _TABLE.get(kind, _TABLE["unavailable"])
 
 
@@ -147,15 +150,15 @@ def statuses(kind: str) -> list[int]:
 
 @frozen
 class ApiError(Exception):
-    """A failed request. It may be raised anywhere below an endpoint, and becomes a response in
-    ``gateway/api/app.py``. ``type`` is a key of the table above."""
+    """The error with which a request fails. Any code that serves an endpoint may raise it, and
+    ``gateway/api/app.py`` turns it into the response. ``type`` is a key of :data:`_TABLE`."""
 
     type: str
     detail: str = ""
     may_have_committed: bool = False
     headers: tuple[tuple[str, str], ...] = ()
     code: str = ""
-    """SQLite's extended result code, by its name."""
+    """The name of SQLite's extended result code, such as ``SQLITE_INTERRUPT``, or empty."""
     limit: str = ""
     """For the type ``too-large``, the key in :data:`LIMITS` of the limit that was exceeded."""
 
@@ -187,8 +190,9 @@ class ApiError(Exception):
 
 
 class Retry(Exception):
-    """A call has had no effect here, or is safe to repeat: try again, or on another member.
-    ``problem``: what the client gets if that does not help."""
+    """Raised if a call has had no effect here, or is safe to repeat, so that it should be tried
+    again here or on another node. ``problem`` is the error for the client if the retries fail
+    too."""
 
     def __init__(self, problem: ApiError) -> None:
         super().__init__(problem.detail)

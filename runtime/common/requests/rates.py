@@ -16,11 +16,13 @@ Key = TypeVar("Key", bound=Hashable)
 class _Bucket:
     tokens: float
     at: float
+    """When ``tokens`` was last brought up to date, in seconds."""
 
 
 class Rates(Generic[Key]):
-    """One token bucket per key: ``rate`` tokens a second, up to ``burst``. Times are in seconds.
-    Beyond ``max_keys`` the least recently used bucket is evicted; it has normally refilled."""
+    """A token bucket for each key, which gains ``rate`` tokens a second, up to ``burst``. Times are
+    in seconds. With more than ``max_keys`` buckets, the least recently used one is evicted, which
+    has normally refilled by then."""
 
     def __init__(self, rate: float, burst: float, max_keys: int) -> None:
         self._rate: Final = rate
@@ -28,8 +30,8 @@ class Rates(Generic[Key]):
         self._buckets = LRUCache[Key, _Bucket](max_keys)
 
     def take(self, key: Key, now: float) -> bool:
-        """Take one token, if there is one."""
-        bucket = self._at(key, now)
+        """Take one token from the key's bucket if it has one, and return whether it had."""
+        bucket = self._refilled_bucket(key, now)
         if bucket.tokens < 1.0:
             return False
         bucket.tokens -= 1.0
@@ -37,15 +39,16 @@ class Rates(Generic[Key]):
 
     def wait(self, key: Key, now: float) -> float:
         """Return the seconds until a token is available."""
-        return max(0.0, (1.0 - self._at(key, now).tokens) / self._rate)
+        return max(0.0, (1.0 - self._refilled_bucket(key, now).tokens) / self._rate)
 
     def owed(self, key: Key, now: float, tokens: float = 1.0) -> float:
-        """Take tokens, going into debt if necessary. Returns the seconds until it is paid off."""
-        bucket = self._at(key, now)
+        """Take ``tokens`` from the key's bucket, even if that makes its balance negative. Return
+        the seconds until the balance is no longer negative."""
+        bucket = self._refilled_bucket(key, now)
         bucket.tokens -= tokens
         return max(0.0, -bucket.tokens / self._rate)
 
-    def _at(self, key: Key, now: float) -> _Bucket:
+    def _refilled_bucket(self, key: Key, now: float) -> _Bucket:
         bucket = self._buckets.get(key)
         if bucket is None:
             bucket = self._buckets[key] = _Bucket(self._burst, now)
@@ -72,12 +75,14 @@ class FairRate:
         self._virtual = 0.0
         """Virtual time: how much each backlog has drained since the bucket was last empty."""
         self._finish: dict[str, float] = {}
-        """The virtual time at which each user's backlog is gone."""
+        """For each user, the virtual time at which its backlog will have drained."""
         self._heap: list[tuple[float, str]] = []
-        """One entry for each of ``_finish``. Its time may be too early, and is updated lazily."""
+        """A heap with one (finish time, user) pair for each entry of ``_finish``. A time here may
+        be earlier than the one in ``_finish``, and is corrected when it reaches the top."""
 
     def take(self, key: str, now: float) -> bool:
-        """Accept one request of this user, if its share allows."""
+        """Count one request of the user ``key`` if its share of the rate allows that, and return
+        whether the request is accepted."""
         self._drain((now - self._at) * self.rate)
         self._at = now
         free = 2 * self.rate - self._level - 1
@@ -94,6 +99,7 @@ class FairRate:
         return True
 
     def _drain(self, amount: float) -> None:
+        """Remove ``amount`` requests from the bucket, in equal parts from all users' backlogs."""
         self._level -= amount
         while self._heap:
             finish, key = self._heap[0]

@@ -18,22 +18,27 @@ from typing import Final
 from runtime.common.requests.problems import ApiError
 
 Tenant = tuple[str, str]
-"""An application and the name of a database. The name is empty if no database is known, and is a
-pattern for a key that opens several."""
+"""The holder of a share: an application and the name of a database. The name is empty if the
+database is not known, and is a pattern if the caller's key may access several databases."""
 Report = Callable[[Tenant, str], None]
-"""Notes that a tenant has reached its share of the pool with this name."""
+"""A callback that is given a tenant and the name of a pool when that tenant has reached its share
+of the pool."""
 
 HELD_PER_FREE: Final = 32
-"""A holder leaves at least one unit free for every ``HELD_PER_FREE`` units that it has."""
+"""An application must leave one unit of a pool free for every ``HELD_PER_FREE`` units that it
+holds. The most that it may hold under this rule is called its *room*."""
 RESERVE: Final = 1 / 8
-"""The part of an application's room that only its light databases may take."""
+"""The fraction of an application's room (see :data:`HELD_PER_FREE`) that is reserved for its light
+databases (see :data:`LIGHT`)."""
 LIGHT: Final = 1 / 4
-"""A database is light while it has at most this fraction of what its application leaves unused."""
+"""A database is *light* while it holds at most this fraction of the units that its application
+could still take. Only a light database may take from the :data:`RESERVE`."""
 
 
 class Shares:
-    """A pool of ``total`` units. ``what`` names the units for errors, in the plural. One database
-    never gets more than ``most`` of them, if that is given."""
+    """A pool of ``total`` units of one resource, which tenants take and release. ``what`` names the
+    units in error messages, in the plural. If ``most`` is given, no database gets more units than
+    that."""
 
     def __init__(self, what: str, total: int, report: Report, most: int | None = None) -> None:
         self.what = what
@@ -46,7 +51,8 @@ class Shares:
         self._waiting: dict[Tenant, deque[asyncio.Future[None]]] = {}
 
     def try_take(self, tenant: Tenant, amount: int = 1) -> bool:
-        """Take ``amount`` units if the tenant may have them now, and return whether it has."""
+        """Take ``amount`` units if the tenant's share allows that now. Return whether they were
+        taken."""
         app = tenant[0]
         of_app = self._of_app.get(app, 0) + amount
         held = self._of_tenant.get(tenant, 0) + amount
@@ -70,7 +76,8 @@ class Shares:
             raise self.rejection(tenant)
 
     def rejection(self, tenant: Tenant) -> ApiError:
-        """Return the error for a tenant that may take no more, and report the tenant."""
+        """Return the ``busy`` error for a tenant that can get no more units. If the tenant holds
+        some already, also report that it has reached its share."""
         if tenant not in self._of_tenant:
             return ApiError("busy", f"this gateway has too many {self.what}: retry later")
         self._report(tenant, self.what)
@@ -79,7 +86,8 @@ class Shares:
 
     @contextmanager
     def held(self, tenant: Tenant) -> Generator[None]:
-        """Hold one unit. Raises :class:`ApiError` (``busy``)."""
+        """Take one unit for the duration of the ``with`` block. Raises :class:`ApiError` (``busy``)
+        if the tenant cannot have one now."""
         self.take(tenant)
         try:
             yield
@@ -87,18 +95,19 @@ class Shares:
             self.release(tenant)
 
     async def wait(self, tenant: Tenant, deadline: float) -> None:
-        """Take one unit, and wait for it until this loop time. The tenant that has the least is
-        served first. Raises :class:`ApiError` (``busy``)."""
+        """Take one unit, waiting for it until ``deadline`` on the event loop's clock. The waiting
+        tenant that holds the fewest units is served first. Raises :class:`ApiError` (``busy``) at
+        the deadline."""
         if tenant not in self._waiting and self.try_take(tenant):
             return
-        given = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(tenant, deque()).append(given)
+        granted = asyncio.get_running_loop().create_future()
+        self._waiting.setdefault(tenant, deque()).append(granted)
         self._grant()
         try:
             async with asyncio.timeout_at(deadline):
-                await given
+                await granted
         except BaseException as error:
-            if not given.cancelled():
+            if not granted.cancelled():
                 self.release(tenant)
             if isinstance(error, TimeoutError):
                 raise self.rejection(tenant) from None
@@ -117,6 +126,8 @@ class Shares:
             self._grant()
 
     def _grant(self) -> None:
+        """Give free units to waiting tenants, first to those that hold the fewest."""
+
         def holdings(tenant: Tenant) -> tuple[int, int]:
             return self._of_app.get(tenant[0], 0), self._of_tenant.get(tenant, 0)
 

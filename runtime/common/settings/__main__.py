@@ -68,7 +68,9 @@ def page() -> str:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return the exit status: 1 for a stale page or an invalid file, 2 for wrong usage."""
+    """Write the reference page, check that it is current, or validate a settings file, as
+    ``arguments`` say. Return the exit status: 1 for a stale page or an invalid file, and 2 for
+    wrong usage."""
     match list(arguments):
         case ["--markdown"]:
             PAGE.parent.mkdir(exist_ok=True)

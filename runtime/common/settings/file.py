@@ -36,7 +36,8 @@ class SettingsError(Exception):
 
 @frozen
 class Location:
-    """A file and a line counted from 1. Line 0 is a source without lines, such as ``--set``."""
+    """Where a setting was written: the name of a file, and a line counted from 1. The line is 0 for
+    a source that has no lines, such as ``--set``."""
 
     source: str
     line: int = 0
@@ -47,8 +48,8 @@ class Location:
 
 @frozen
 class Value:
-    """``data`` is the parsed value, and ``written`` its source text for error messages. An entry of
-    a mapping has the location of its key."""
+    """A YAML value with its location. ``data`` is the parsed value, and ``written`` its source text
+    for error messages. The value of an entry in a mapping has the location of that entry's key."""
 
     location: Location
     data: bool | int | float | str | tuple[Value, ...] | Mapping[str, Value] | None
@@ -58,15 +59,15 @@ class Value:
 def read_file(path: Path) -> Mapping[str, Value]:
     """Return the top-level mapping of a file, which is empty for an empty file. Raises
     :class:`SettingsError` if the file cannot be read or parsed."""
-    whole = Location(str(path))
+    whole_file = Location(str(path))
     try:
         with path.open("rb") as file:
             raw = file.read(LARGEST + 1)
     except OSError as error:
-        raise SettingsError(whole, "", f"cannot be read: {error.strerror or error}") from None
+        raise SettingsError(whole_file, "", f"cannot be read: {error.strerror or error}") from None
     if len(raw) > LARGEST:
         raise SettingsError(
-            whole, "", f"is larger than {LARGEST} bytes: is it a configuration at all?"
+            whole_file, "", f"is larger than {LARGEST} bytes; check that this is the settings file"
         )
     try:
         node = _compose(raw.decode())
@@ -74,9 +75,9 @@ def read_file(path: Path) -> Mapping[str, Value]:
         line = raw.count(b"\n", 0, error.start) + 1
         raise SettingsError(Location(str(path), line), "", "is not UTF-8 text") from None
     except RecursionError:
-        raise SettingsError(whole, "", "is nested too deeply to be a configuration") from None
+        raise SettingsError(whole_file, "", "is nested too deeply to be a configuration") from None
     except yaml.YAMLError as error:
-        raise _syntax(whole, error) from None
+        raise _syntax_error(whole_file, error) from None
     if node is None or (isinstance(node, ScalarNode) and _scalar(node.value, node.style) is None):
         return {}
     value = _value(node, str(path), _line(node), "")
@@ -90,14 +91,14 @@ def read_file(path: Path) -> Mapping[str, Value]:
 
 
 def read_text(text: str, source: str, *, collection: bool) -> Value:
-    """Parse the value of an override. With ``collection``, the text is a list or mapping in YAML's
-    flow style. Otherwise it is taken as one scalar, so that ``[::1]:8080`` needs no quotes. Raises
-    :class:`SettingsError`."""
+    """Parse the value of a ``--set`` option. With ``collection``, the text is a list or mapping in
+    YAML's flow style. Otherwise it is taken as one scalar, so that ``[::1]:8080`` needs no quotes.
+    Raises :class:`SettingsError`."""
     location = Location(source)
     try:
         node = _compose(text) if collection else None
     except yaml.YAMLError as error:
-        raise SettingsError(location, "", _syntax(location, error).reason) from None
+        raise SettingsError(location, "", _syntax_error(location, error).reason) from None
     if node is not None:
         return _value(node, source, 0, "")
     # `--set logging.file=` is the empty text, not a value that was forgotten.
@@ -109,18 +110,18 @@ def _compose(text: str) -> Node | None:
     return yaml.compose(text, Loader=yaml.BaseLoader)
 
 
-def _syntax(whole: Location, error: yaml.YAMLError) -> SettingsError:
+def _syntax_error(whole_file: Location, error: yaml.YAMLError) -> SettingsError:
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
         problem = " ".join(
             " ".join(part for part in (error.context, error.problem) if part).split()
         )
         return SettingsError(
-            Location(whole.source, mark.line + 1 if mark else 0),
+            Location(whole_file.source, mark.line + 1 if mark else 0),
             "",
             f"is not valid YAML: {problem}",
         )
-    return SettingsError(whole, "", f"is not valid YAML: {str(error).splitlines()[0]}")
+    return SettingsError(whole_file, "", f"is not valid YAML: {str(error).splitlines()[0]}")
 
 
 def _line(node: Node) -> int:

@@ -30,7 +30,8 @@ _ORIGIN: Final = re.compile(r"https?://[a-z0-9](?:[a-z0-9.-]*[a-z0-9])?(?::\d{1,
 
 
 class InvalidValue(ValueError):
-    """A value is not allowed. ``location`` is that of the wrong part, or None for all of it."""
+    """Raised if a setting's value is not allowed. ``location`` is that of the faulty item of a list
+    or mapping, or None if the error concerns the whole value."""
 
     def __init__(self, reason: str, location: Location | None = None) -> None:
         super().__init__(reason)
@@ -39,8 +40,9 @@ class InvalidValue(ValueError):
 
 @frozen
 class Kind(Generic[T]):
-    """A type of setting. ``name`` appears on the reference page, ``write`` formats a value as YAML,
-    and ``collection`` is true for lists and mappings."""
+    """A type of setting. ``name`` describes it on the reference page, ``read`` validates and
+    converts a parsed value, and ``write`` formats a value as YAML. ``collection`` is true for lists
+    and mappings."""
 
     name: str
     read: Callable[[Value], T]
@@ -81,13 +83,11 @@ class Address(NamedTuple):
 
 def quoted(value: Value) -> str:
     """Format a value for an error message."""
-    return (
-        "nothing"
-        if value.data is None
-        else value.written
-        if not isinstance(value.data, str)
-        else f'"{value.written[:80]}"'
-    )
+    if value.data is None:
+        return "nothing"
+    if not isinstance(value.data, str):
+        return value.written
+    return f'"{value.written[:80]}"'
 
 
 def _whole_number(value: Value) -> int:
@@ -116,8 +116,9 @@ REPLICAS: Final = Kind(" or ".join(map(str, limits.REPLICA_COUNTS)), _read_repli
 
 
 def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
-    """Return the type of a duration, which is read as seconds. If ``zero`` describes what 0 means,
-    then 0 is allowed although it is below the minimum."""
+    """Return the type of a setting that is a duration between ``minimum`` and ``maximum`` seconds.
+    If ``zero`` is given, 0 is allowed too, and ``zero`` describes its meaning for the reference
+    page."""
 
     def read(value: Value) -> float:
         advice = "write 60s, 500ms, 5m, 1h or 0" if zero else "write 60s, 500ms, 5m or 1h"
@@ -142,7 +143,7 @@ def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
 
 
 def size(minimum: int, maximum: int) -> Kind[int]:
-    """Return the type of a size, which is read as bytes."""
+    """Return the type of a setting that is a size between ``minimum`` and ``maximum`` bytes."""
 
     def read(value: Value) -> int:
         number = units.size(value.data) if isinstance(value.data, str) else None
@@ -181,6 +182,8 @@ def choice(*words: str) -> Kind[Any]:
 
 
 def text_of(value: Value, what: str) -> str:
+    """Return the value as a string. Raises :class:`InvalidValue`, which says that the value is not
+    ``what``, unless it is a printable string that is not empty."""
     if not isinstance(value.data, str) or not value.data or not value.data.isprintable():
         raise InvalidValue(f"{quoted(value)} is not {what}")
     return value.data
@@ -269,7 +272,7 @@ def _read_host_or_nothing(value: Value) -> str:
 
 
 HOST_OR_NOTHING: Final = Kind(
-    'address or host name; "" = chosen', _read_host_or_nothing, lambda host: host or '""'
+    'address or host name; "" = automatic', _read_host_or_nothing, lambda host: host or '""'
 )
 
 
@@ -304,7 +307,8 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
         if parts[0] in ("ip4", "ip6")
         else bool(HOST.fullmatch(parts[1]))
     )
-    port_fits = parts[3].isascii() and parts[3].isdigit() and peer <= int(parts[3]) <= 65535
+    lowest_port = 1 if peer else 0  # Port 0 means any free port, so only a listener can use it.
+    port_fits = parts[3].isascii() and parts[3].isdigit() and lowest_port <= int(parts[3]) <= 65535
     if not host_fits or not port_fits:
         raise InvalidValue(
             f"{quoted(value)}: {parts[3] if host_fits else parts[1]} is not "
@@ -316,6 +320,9 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
 
 
 def list_of(read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T, ...]]:
+    """Return a function that reads a YAML list without duplicates, and converts each item with
+    ``read``. ``what`` names the items in error messages."""
+
     def read_all(value: Value) -> tuple[T, ...]:
         if not isinstance(value.data, tuple):
             raise InvalidValue(f"{quoted(value)} is not a list of {what}")
@@ -333,22 +340,24 @@ def list_of(read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T,
     return read_all
 
 
-def _write_all(items: tuple[str, ...]) -> str:
+def _write_list(items: tuple[str, ...]) -> str:
     return "[" + ", ".join(f'"{item}"' for item in items) + "]"
 
 
-def _at_least_one(value: Value) -> tuple[str, ...]:
+def _read_listen_addresses(value: Value) -> tuple[str, ...]:
     items = list_of(lambda part: _multiaddr(part, peer=False), "multiaddrs")(value)
     if not items:
         raise InvalidValue("needs at least one address")
     return items
 
 
-LISTEN_ADDRESSES: Final = Kind("list of multiaddrs", _at_least_one, _write_all, collection=True)
+LISTEN_ADDRESSES: Final = Kind(
+    "list of multiaddrs", _read_listen_addresses, _write_list, collection=True
+)
 PEER_ADDRESSES: Final = Kind(
     "list of multiaddrs with /p2p/",
     list_of(lambda part: _multiaddr(part, peer=True), "multiaddrs"),
-    _write_all,
+    _write_list,
     collection=True,
 )
 
@@ -356,12 +365,12 @@ PEER_ADDRESSES: Final = Kind(
 TLS_NAMES: Final = Kind(
     "list of host names and addresses",
     list_of(_read_tls_name, "host names and addresses"),
-    _write_all,
+    _write_list,
     collection=True,
 )
 
 
-def _origin(value: Value) -> str:
+def _read_origin(value: Value) -> str:
     text = text_of(value, "an origin such as https://app.example.org")
     if text != "*" and not _ORIGIN.fullmatch(text):
         # Browsers compare origins exactly, so a path or a trailing slash would never match.
@@ -371,7 +380,9 @@ def _origin(value: Value) -> str:
     return text
 
 
-ORIGINS: Final = Kind("list of origins", list_of(_origin, "origins"), _write_all, collection=True)
+ORIGINS: Final = Kind(
+    "list of origins", list_of(_read_origin, "origins"), _write_list, collection=True
+)
 
 
 def _read_domain(value: Value) -> str:
@@ -391,5 +402,5 @@ def _read_name(value: Value) -> str:
     return str(value.data)
 
 
-NODE_NAME: Final = Kind('name; "" = that of the host', _read_name, lambda name: name or '""')
+NODE_NAME: Final = Kind('name; "" = the host name', _read_name, lambda name: name or '""')
 ZONE: Final = Kind('name; "" = none', _read_name, lambda name: name or '""')

@@ -71,13 +71,14 @@ def load(
         path: A YAML file, or None for the defaults.
         overrides: Strings ``section.key=value``, applied after the file.
         files: Also read and validate the TLS certificate and key.
-        saved: Take what neither of them sets from :data:`SAVED`, if that exists. Removed
-            settings in that file are skipped; :func:`ignored` lists them.
+        saved: Take the settings that neither ``path`` nor ``overrides`` has from the file
+            :data:`SAVED` in the data directory, if that exists. Removed settings in that file are
+            skipped; :func:`ignored` lists them.
 
     Raises:
         SettingsError: For the first problem found.
     """
-    given = {} if path is None else _given(_written(path))
+    explicit = {} if path is None else _validated(_parsed_file(path))
     for text in overrides:
         dotted, equals, written = text.partition("=")
         section, dot, key = dotted.strip().partition(".")
@@ -85,24 +86,24 @@ def load(
             raise SettingsError(Location(OVERRIDES), "", f'"{text}" is not section.key=value')
         collection = _kind(section, key, Location(OVERRIDES)).collection
         value = read_text(written, OVERRIDES, collection=collection)
-        given[f"{section}.{key}"] = (value.location, _read(section, key, value))
-    _, data_dir = given.get("node.data_dir", (None, Settings().node.data_dir))
+        explicit[f"{section}.{key}"] = (value.location, _read(section, key, value))
+    _, data_dir = explicit.get("node.data_dir", (None, Settings().node.data_dir))
     if saved:
         current = {key: value for key, value in _saved(data_dir).items() if key not in REMOVED}
-        given = _given(current) | given
+        explicit = _validated(current) | explicit
     settings = Settings(
         **{
             section.name: type(section.default)(
                 **{
-                    name: given[f"{section.name}.{name}"][1]
+                    name: explicit[f"{section.name}.{name}"][1]
                     for name, *_ in fields_of(section.default)
-                    if f"{section.name}.{name}" in given
+                    if f"{section.name}.{name}" in explicit
                 }
             )
             for section in attrs.fields(Settings)
         }
     )
-    locations = {key: location for key, (location, _) in given.items()}
+    locations = {key: location for key, (location, _) in explicit.items()}
     whole = Location(str(path or OVERRIDES))
     check_ports(settings, locations, whole)
     check_tls(settings.gateway, locations, whole, files=files)
@@ -116,7 +117,8 @@ def load(
 
 
 def ignored(data_dir: Path) -> list[str]:
-    """Return a notice, with the file and the line, for each removed setting in :data:`SAVED`."""
+    """Return a notice, with the file and the line, for each setting in the data directory's
+    ``settings.yaml`` that no longer exists, and is therefore ignored."""
     return [
         f"{value.location}: {notice(key)}"
         for key, value in _saved(data_dir).items()
@@ -126,11 +128,11 @@ def ignored(data_dir: Path) -> list[str]:
 
 def _saved(data_dir: Path) -> dict[str, Value]:
     exists = os.path.exists(data_dir / SAVED)  # noqa: PTH110 (False without permission)
-    return _written(data_dir / SAVED) if exists else {}
+    return _parsed_file(data_dir / SAVED) if exists else {}
 
 
-def _written(path: Path) -> dict[str, Value]:
-    """Return the value of each dotted key in a file, not yet validated."""
+def _parsed_file(path: Path) -> dict[str, Value]:
+    """Return the unvalidated value of each setting in a YAML file, by its key ``section.name``."""
     return {
         f"{section}.{key}": entry
         for section, value in read_file(path).items()
@@ -138,13 +140,14 @@ def _written(path: Path) -> dict[str, Value]:
     }
 
 
-def _given(written: Mapping[str, Value]) -> dict[str, tuple[Location, Any]]:
-    """Return the location and the validated value of each dotted key."""
-    given: dict[str, tuple[Location, Any]] = {}
+def _validated(written: Mapping[str, Value]) -> dict[str, tuple[Location, Any]]:
+    """Validate parsed settings. Return the location and the converted value of each, by its key
+    ``section.name``."""
+    validated: dict[str, tuple[Location, Any]] = {}
     for dotted, value in written.items():
         section, _, key = dotted.partition(".")
-        given[dotted] = (value.location, _read(section, key, value))
-    return given
+        validated[dotted] = (value.location, _read(section, key, value))
+    return validated
 
 
 def sections() -> dict[str, Any]:
@@ -167,7 +170,7 @@ def _kinds(section: str, location: Location) -> dict[str, Kind[Any]]:
         elsewhere = [
             f"{name}.{section}" for name, default in known.items() if hasattr(default, section)
         ]
-        raise _unknown(location, section, known, elsewhere)
+        raise _unknown_key_error(location, section, known, elsewhere)
     return {name: kind for name, kind, *_ in fields_of(known[section])}
 
 
@@ -181,11 +184,13 @@ def _kind(section: str, key: str, location: Location) -> Kind[Any]:
         elsewhere = [
             f"{name}.{key}" for name, default in sections().items() if hasattr(default, key)
         ]
-        raise _unknown(location, dotted, [f"{section}.{name}" for name in kinds], elsewhere)
+        raise _unknown_key_error(
+            location, dotted, [f"{section}.{name}" for name in kinds], elsewhere
+        )
     return kinds[key]
 
 
-def _unknown(
+def _unknown_key_error(
     location: Location, key: str, known: Sequence[str] | Mapping[str, Any], elsewhere: list[str]
 ) -> SettingsError:
     # The section is known to be right, so only the last part of the key is compared.
@@ -213,7 +218,8 @@ def _read(section: str, key: str, value: Value) -> Any:
 
 
 OVERRIDES: Final = "--set"
-"""The source that messages name for an override."""
+"""What error messages show in place of a file name, for a setting that was given on the command
+line."""
 
 
 def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Location) -> None:
@@ -273,15 +279,16 @@ def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Lo
                     f"database.port_range_{kind}_end",
                 )
     for n, (key, port) in enumerate(used):
-        for other, same in used[:n]:
-            if port and port == same:
+        for other, other_port in used[:n]:
+            if port and port == other_port:
                 fail(f"port {port} would have two uses: {other} and {key}", other, key)
 
 
 def check_tls(
     gateway: GatewaySettings, locations: Mapping[str, Location], whole: Location, *, files: bool
 ) -> None:
-    """Validate the gateway's certificate and key. Their contents are read only if ``files``."""
+    """Check that the gateway's TLS settings fit together. If ``files`` is true, also read and
+    validate the certificate and the key. Raises :class:`SettingsError`."""
     try:
         tls_pair.check(gateway.tls_certificate, gateway.tls_key, files=files)
     except InvalidPair as invalid:

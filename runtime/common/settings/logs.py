@@ -1,8 +1,9 @@
 """Configures structured logging (R60): an event name and fields, so that logs can be searched.
 
-Every line names the node, and a failed write never stops it. Decisions of the engine carry
-``because``. The field ``database`` is always ``APP/NAME``. Library loggers use the same format, for
-warnings and above; libp2p's appear only at level ``debug``."""
+Every line names the node. A failed write to the log never stops the node. The engine's decisions
+have their reason in the field ``because``, and the field ``database`` is always ``APP/NAME``. The
+warnings and errors of libraries use the same format, but libp2p's appear only at level
+``debug``."""
 
 from __future__ import annotations
 
@@ -28,21 +29,23 @@ _LEVELS: Final = {
     "error": logging.ERROR,
 }
 
-_SHORT: Final = 12
-"""Characters of a peer id on the console, from its end: the beginnings are all alike."""
+_PEER_ID_CHARACTERS: Final = 12
+"""How many characters from the end of a peer id the log format ``console`` shows. The beginnings of
+all peer ids are alike."""
 
 _names: Callable[[], Mapping[str, str]] = dict[str, str]
 
 
 def name_nodes(names: Callable[[], Mapping[str, str]]) -> None:
-    """From now on, logs for people have these names in place of peer ids."""
+    """Make the log format ``console`` show node names in place of peer ids. ``names`` returns the
+    current name for each peer id."""
     global _names  # noqa: PLW0603 (logs belong to the process)
     _names = names
 
 
 def configure(settings: LoggingSettings, node_id: str = "") -> None:
-    """Send this process's logs where ``settings`` says, tagged with ``node_id``. The last call
-    wins. Raises :class:`SettingsError` if the log file cannot be opened."""
+    """Configure this process's logging from ``settings``, in place of any earlier configuration.
+    Each line gets ``node_id``. Raises :class:`SettingsError` if the log file cannot be opened."""
     stream = _open(settings)
     shared: list[Any] = [
         structlog.contextvars.merge_contextvars,
@@ -59,7 +62,10 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
             structlog.processors.JSONRenderer(ensure_ascii=False, default=str),
         ]
     else:
-        last = [_short_node, structlog.dev.ConsoleRenderer(colors=stream.isatty(), pad_event_to=32)]
+        last = [
+            _with_node_names,
+            structlog.dev.ConsoleRenderer(colors=stream.isatty(), pad_event_to=32),
+        ]
     handler = _Handler(stream)
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
@@ -94,8 +100,9 @@ def configure(settings: LoggingSettings, node_id: str = "") -> None:
 
 
 def descriptor() -> int | None:
-    """Return the log file's descriptor for child processes, or None for standard error. The file is
-    in append mode, so lines of different processes do not interleave."""
+    """Return the file descriptor of the log file, for child processes to write to, or None if the
+    logs go to standard error. The file is in append mode, so lines of different processes do not
+    interleave."""
     files = (
         handler.file for handler in logging.getLogger().handlers if isinstance(handler, _Handler)
     )
@@ -126,8 +133,8 @@ def _open(settings: LoggingSettings) -> TextIO:
 
 
 class _Handler(logging.StreamHandler[TextIO]):
-    """Ignores write errors, so a full disk or a closed pipe loses lines but does not stop the node.
-    Never closes standard error."""
+    """A log handler that ignores write errors, so that a full disk or a closed pipe loses lines,
+    but does not stop the node. It never closes standard error."""
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 (the name is logging's)
         pass
@@ -154,18 +161,18 @@ def _with_node(node_id: str) -> structlog.typing.Processor:
 
 
 def _label_database(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """Name the database as users do, so that one search finds all of its lines. Most code that logs
-    knows only the internal name."""
+    """Replace the internal name in an event's field ``database`` by ``APP/NAME``, so that one
+    search finds all lines about a database. Most code that logs knows only the internal name."""
     if isinstance(database := event.get("database"), str):
         event["database"] = label_of(database)
     return event
 
 
-def _short_node(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+def _with_node_names(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
     names = _names()
     for key, value in event.items():
         if key in ("node_id", "requester"):
-            event[key] = names.get(value) or value[-_SHORT:]
+            event[key] = names.get(value) or value[-_PEER_ID_CHARACTERS:]
         elif isinstance(value, str):
             event[key] = with_names(value, names)
     return event

@@ -11,14 +11,14 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
-"""A valid node name. It is too short to be a peer id, and cannot contain ``@``, which separates a
-name from the end of an id."""
-_END: Final = 8
+"""Matches a valid node name. A name is too short to be mistaken for a peer id. It cannot contain
+``@``, which joins an ambiguous name to the end of a peer id."""
+_SUFFIX_CHARACTERS: Final = 8
 
 
 class Names:
-    """Display names. ``known`` returns all peer ids, ours included; ``given`` maps them to the
-    names that the nodes announce."""
+    """Gives each node a unique name for display. ``known`` returns the peer ids of all nodes,
+    including this one. ``given`` maps peer ids to the names that the nodes have announced."""
 
     def __init__(self, known: Callable[[], Iterable[str]], given: dict[str, str]) -> None:
         self.known = known
@@ -29,17 +29,20 @@ class Names:
         wanted = {peer: self.given.get(peer, "") for peer in self.known()}
         uses = Counter(wanted.values())
         return {
-            peer: name if name and uses[name] == 1 else f"{name or 'node'}@{peer[-_END:]}"
+            peer: name
+            if name and uses[name] == 1
+            else f"{name or 'node'}@{peer[-_SUFFIX_CHARACTERS:]}"
             for peer, name in wanted.items()
         }
 
     def meant(self, text: str) -> list[str]:
-        """The peers that an operator may mean by this name."""
+        """Return the peer ids of all nodes whose display name or announced name is ``text``."""
         shown = self.shown()
         return [peer for peer in shown if text in (shown[peer], self.given.get(peer))]
 
 
 def name_of(text: str) -> str:
-    """The first part of a text, such as a host's name, that can be the name of a node."""
-    found = NAME.search(text)
-    return found[0] if found else "node"
+    """Return the first substring of ``text``, such as a host name, that is a valid node name, or
+    ``node`` if there is none."""
+    match = NAME.search(text)
+    return match[0] if match else "node"

@@ -27,7 +27,8 @@ REMOVED: Final = {
     "rqlite.heartbeat_timeout": "the nodes start all elections, after rqlite.leader_timeout",
     "gateway.rqlite_listen": "connect to gateway.listen, with a client of libSQL or of Torpor",
 }
-"""For each dotted key, a clause that says what holds now, or what replaces the setting."""
+"""Maps the key of each removed setting to a clause for messages, which says how Torpor behaves now,
+or which setting to use instead."""
 
 
 def notice(key: str) -> str:

@@ -24,8 +24,9 @@ _WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104 (nothing is bound here)
 
 
 def inherited(settings: Settings) -> list[str]:
-    """Return the settings that a node inherits when it joins through this one, in the syntax of
-    ``--set``. Without them it might, for example, not back up the databases that it leads."""
+    """Return the settings that a new node inherits when it joins through this one, in the syntax of
+    ``--set``. Without them, the new node might, for example, not back up the databases that it
+    leads."""
     return [
         f"{section}.{name}={kind.write(value)}"
         for section, name, kind, value in _changed(settings)
@@ -77,6 +78,7 @@ def text(settings: Settings) -> str:
 
 
 def _changed(settings: Settings) -> Iterator[tuple[str, str, Kind[Any], Any]]:
+    """Yield the section, name, kind and value of each setting that differs from its default."""
     for section in sections():
         values = getattr(settings, section)
         for name, kind, default, _ in fields_of(values):

@@ -38,7 +38,7 @@ from runtime.common.settings.security import API_KEYS, JWT_ISSUERS, ApiKey, JwtI
 
 @frozen
 class NodeSettings:
-    """The machine."""
+    """This node's identity, its data directory, and its addresses for other nodes."""
 
     data_dir: Path = setting(
         PATH,
@@ -62,25 +62,25 @@ class NodeSettings:
     disk_reserve: int = setting(
         size(0, 1 << 40),
         256 << 20,
-        "Disk space to keep free in `data_dir`. Below it, the node leaves writes to healthy "
-        "members, and below half of it, it stops its replicas. A database without enough healthy "
-        "members uses the reserve for reads and deletes, and takes no other writes. A "
-        "large transaction must leave twice as much free. 0: no reserve.",
+        "Disk space to keep free in `data_dir`. With less free space, the node lets healthy "
+        "members serve the writes, and with less than half, it stops its replicas. A database "
+        "without enough healthy members uses the reserve for reads and deletes, and accepts no "
+        "other writes. A large transaction must leave twice the reserve free. 0: no reserve.",
         scope="node",
     )
     maintenance: float = setting(
-        duration(1.0, 30 * 86400.0, zero="nobody waits"),
+        duration(1.0, 30 * 86400.0, zero="no extra wait"),
         600.0,
-        "After a graceful stop of this node, such as for an upgrade, the others wait this long "
-        "before they replace it.",
+        "After a graceful stop of this node, such as for an upgrade, the other nodes wait this "
+        "long before they replace its replicas.",
         scope="node",
     )
     advertise_host: str = setting(
         HOST_OR_NOTHING,
         "",
-        "The address or name at which other nodes reach this machine. If it is empty, it is the "
-        "first address in `listen_addresses`, or for 0.0.0.0 the address of the default route. It "
-        "has to belong to this machine, because the node listens there on `raft_port`.",
+        "The address or name at which other nodes reach this machine. If it is empty, the node "
+        "uses the first address in `listen_addresses`, or for 0.0.0.0 its address on the default "
+        "route. It has to belong to this machine, because the node listens there on `raft_port`.",
         scope="node",
     )
     raft_port: int = setting(
@@ -115,7 +115,8 @@ class NodeSettings:
 
 @frozen
 class DatabaseSettings:
-    """Databases and their ports."""
+    """How databases are replicated, when they hibernate, their limits, and the ports of their
+    rqlited processes."""
 
     replication_factor: int = setting(
         REPLICAS,
@@ -127,9 +128,9 @@ class DatabaseSettings:
     hibernation_timeout: float = setting(
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
-        "A database hibernates after it has been idle for this long, and once more as long for "
-        "each 8 MiB of its size. A paused one also stays awake while its node is short of CPU "
-        "time.",
+        "A database hibernates after it has been idle for this long, plus the same time again for "
+        "each 8 MiB of its size. A paused database does not hibernate while its node is short of "
+        "CPU time.",
         scope="cluster",
     )
     create: Literal["write", "explicit"] = setting(
@@ -158,14 +159,16 @@ class DatabaseSettings:
         duration(1.0, 30 * 86400.0, zero="never"),
         600.0,
         "Once all nodes have been up for this long, replicas and leaders move from nodes with "
-        "many to nodes with few. An awake database moves once it has been awake for as long.",
+        "many to nodes with few. An awake database moves only after it has been awake for this "
+        "long too.",
         scope="cluster",
     )
     max_databases: int = setting(
         integer(1, 10_000),
         100,
-        "The maximum number of awake databases on this node. One application gets up to a tenth "
-        "fewer if others have databases here. Each port range needs at least this many ports.",
+        "The maximum number of awake databases on this node. If several applications have "
+        "databases here, up to a tenth of this number is kept from any one of them for the others. "
+        "Each port range needs at least this many ports.",
         scope="node",
     )
     max_size: int = setting(
@@ -179,8 +182,8 @@ class DatabaseSettings:
         size(0, 1 << 50),
         0,
         "The maximum total size of one application's databases on this node, awake or "
-        "hibernating. At the limit it also cannot create databases. Its dropped databases may "
-        "take as much again. 0: no limit.",
+        "hibernating. At the limit, the application also cannot create databases. Its dropped "
+        "databases may take the same amount of space in addition. 0: no limit.",
         scope="cluster",
     )
     port_range_http_start: int = setting(
@@ -221,7 +224,7 @@ class DatabaseSettings:
 
 @frozen
 class DiscoverySettings:
-    """Other nodes."""
+    """How this node finds the other nodes, and shows them that it is up."""
 
     bootstrap_peers: tuple[str, ...] = setting(
         PEER_ADDRESSES,
@@ -239,27 +242,30 @@ class DiscoverySettings:
     health_check_interval: float = setting(
         duration(0.5, 600.0),
         10.0,
-        "The interval between this node's heartbeats. It counts as down when it has missed three.",
+        "The interval between this node's heartbeats. The other nodes consider it down after three "
+        "missed heartbeats.",
         scope="node",
     )
 
 
 @frozen
 class GatewaySettings:
-    """The HTTP gateway and its bounds."""
+    """The HTTP gateway: its addresses, TLS, timeouts and limits."""
 
     listen: Address = setting(
         ADDRESS,
         Address("127.0.0.1", 8080),
-        "Where clients send their requests. Every request carries a key. So an address that other "
-        "machines can reach has TLS: with `tls_certificate`, or else from the cluster's own CA.",
+        "The address to which clients send their requests. Every request carries a key, so the "
+        "gateway uses TLS if other machines can reach this address. The certificate is "
+        "`tls_certificate`, or else one from the cluster's own CA.",
         scope="node",
     )
     tls_names: tuple[str, ...] = setting(
         TLS_NAMES,
         (),
         "Further names and addresses by which clients reach this gateway, for its certificate from "
-        "the cluster's CA. That always has the machine's own name and addresses, and `domain`.",
+        "the cluster's CA. That certificate always includes the machine's own name and addresses, "
+        "and `domain`.",
         scope="node",
     )
     tls_certificate: Path | None = setting(
@@ -273,7 +279,7 @@ class GatewaySettings:
     tls_key: Path | None = setting(
         PATH_OR_NOTHING,
         None,
-        "The file with the private key of this certificate in PEM, without a passphrase.",
+        "The file with the private key of `tls_certificate` in PEM, without a passphrase.",
         scope="node",
     )
     tls_by_proxy: bool = setting(
@@ -340,7 +346,8 @@ class GatewaySettings:
     max_body: int = setting(
         size(1 << 10, 64 << 20),
         32 << 20,
-        "The maximum size of a request body. Blobs take a third more, as base64.",
+        "The maximum size of a request body. A blob takes a third more than its own size there, "
+        "because it is sent as base64.",
         scope="cluster",
     )
     max_sql: int = setting(
@@ -365,9 +372,9 @@ class GatewaySettings:
         size(64 << 20, 1 << 40),
         1 << 30,
         "How much memory the statements and sessions of one database may take together in one "
-        "worker. A write moves its changed pages "
-        "and its temporary data to the disk. A read sorts in memory. The page caches of long "
-        "statements take up to half as much again, for all databases of a worker together.",
+        "worker. A write can move its changed pages and its temporary data to the disk, but a read "
+        "sorts in memory. In addition, the page caches of long statements may take up to half of "
+        "this amount, for all databases of a worker together.",
         scope="node",
     )
     max_statements: int = setting(
@@ -421,9 +428,9 @@ class GatewaySettings:
 
     @property
     def uses_cluster_ca(self) -> bool:
-        """Whether the gateway's certificate comes from the cluster's CA. This keeps keys from
-        travelling in clear text to an address that other machines can reach, unless a TLS proxy is
-        declared."""
+        """Whether the gateway gets its certificate from the cluster's CA. It does if other machines
+        can reach its address, and neither a certificate nor a TLS proxy is configured. API keys
+        would otherwise travel in clear text."""
         public = not self.listen.local
         return public and self.tls_certificate is None and not self.tls_by_proxy
 
@@ -442,8 +449,8 @@ class RqliteSettings:
     allow_untested: bool = setting(
         switch(),
         False,
-        "Run another rqlite 8 (8.26 or later) than 8.26.7 or 8.26.8, which are the "
-        "supported versions. Older versions and other major versions are always rejected.",
+        "Whether to accept any rqlite 8 from 8.26 on, and not only the supported versions 8.26.7 "
+        "and 8.26.8. Older versions and other major versions are always rejected.",
         scope="node",
     )
     confine: Literal["auto", "require", "off"] = setting(
@@ -451,7 +458,7 @@ class RqliteSettings:
         "auto",
         "Whether the kernel keeps each rqlited inside its own directories (Landlock, Linux 5.19 "
         "or later). `auto`: if the kernel can. `require`: the node does not start if the kernel "
-        "cannot. `off`: no.",
+        "cannot. `off`: rqlited is not confined.",
         scope="node",
     )
     leader_timeout: float = setting(
@@ -486,10 +493,10 @@ class SecuritySettings:
     jwt: tuple[JwtIssuer, ...] = setting(
         JWT_ISSUERS,
         (),
-        "Whose JSON Web Tokens are accepted. Each issuer has an algorithm (EdDSA with a public "
-        "key, or HS256 with a secret in a file of mode 0600) and an audience. The claims for "
-        "application, scope and database are called `app`, `scope` and `database`, unless other "
-        "names are given here. A token without the database claim opens all databases of its "
+        "The issuers whose JSON Web Tokens are accepted. Each has an algorithm (EdDSA with a "
+        "public key, or HS256 with a secret in a file of mode 0600) and an audience. The claims "
+        "for application, scope and database are called `app`, `scope` and `database`, unless "
+        "other names are given here. A token without the database claim opens all databases of its "
         "application; `require_database_claim: true` rejects it instead.",
         scope="cluster",
     )
@@ -546,7 +553,7 @@ class LoggingSettings:
         scope="node",
     )
     slow_query: float = setting(
-        duration(0.001, 86400.0, zero="none is logged"),
+        duration(0.001, 86400.0, zero="no slow-query log"),
         1.0,
         "An SQL request that takes this long, waiting included, is logged as a warning with its "
         "database and the shape of its statements. The line has no values, and no names of tables "
@@ -557,13 +564,13 @@ class LoggingSettings:
 
 @frozen
 class HistorySettings:
-    """The past of each database, on its members' disks and in the bucket."""
+    """How long the past states of each database are kept, and the backup in a bucket."""
 
     keep: float = setting(
         duration(1.0, 3650 * 86400.0, zero="only the present and bookmarks"),
         7 * 86400.0,
-        "How long every write stays a position that can be restored, forked or read. If the disk "
-        "or an application's limit leaves no room, the oldest positions go earlier.",
+        "For how long the state after each write can be restored, forked or read. If the disk or "
+        "an application's limit leaves no room, the oldest states are deleted earlier.",
         scope="cluster",
     )
     url: str = setting(
@@ -586,14 +593,14 @@ class HistorySettings:
         duration(0.1, 3600.0),
         1.0,
         "How often a node sends new writes to the bucket, in one request for all databases. If "
-        "every machine is lost, so are the writes of about this time.",
+        "every machine is lost, the writes of about the last such interval are lost too.",
         scope="cluster",
     )
     test_every: float = setting(
         duration(1.0, 365 * 86400.0, zero="never"),
         8 * 3600.0,
         "How often a node checks that the bucket has every database, and restores a random one "
-        "from it. The first of these also happens at each start.",
+        "from it as a test. The check also runs at each start of the node.",
         scope="node",
     )
     evict_after: float = setting(
@@ -607,8 +614,8 @@ class HistorySettings:
 
 @frozen
 class RecorderSettings:
-    """The flight recorder: every step of the engine, for `python -m sim replay`. It holds no keys,
-    no statements and no rows."""
+    """The flight recorder, which logs the inputs and decisions of the node's engine, so that
+    `python -m sim replay` can reproduce them. It records no API keys, statements or rows."""
 
     enabled: bool = setting(
         switch(),
@@ -627,7 +634,7 @@ class RecorderSettings:
 
 @frozen
 class Settings:
-    """A whole configuration. ``Settings()`` is the defaults."""
+    """All settings of a node. ``Settings()`` has the defaults."""
 
     node: NodeSettings = NodeSettings()
     database: DatabaseSettings = DatabaseSettings()

@@ -31,7 +31,8 @@ class ApiKey:
 
 @frozen
 class JwtIssuer:
-    """A trusted issuer. ``key_file`` has the PEM public key (EdDSA) or the secret (HS256)."""
+    """An issuer whose JSON Web Tokens are accepted. ``key_file`` has its public key in PEM (for
+    EdDSA), or the shared secret (for HS256)."""
 
     algorithm: str
     key_file: Path
@@ -45,8 +46,10 @@ class JwtIssuer:
 def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> Mapping[str, Value]:
     entries = value.data
     if not isinstance(entries, Mapping) or not needed <= set(entries) <= needed | optional:
-        more = f"; {' and '.join(sorted(optional))} may be there" if optional else ""
-        raise InvalidValue(f"{what} has exactly the entries {', '.join(sorted(needed))}{more}")
+        more = f", and may have {', '.join(sorted(optional))}" if optional else ""
+        raise InvalidValue(
+            f"{what} must have the entries {', '.join(sorted(needed))}{more}; no others are allowed"
+        )
     return entries
 
 
@@ -83,7 +86,7 @@ def _read_keys(value: Value) -> tuple[ApiKey, ...]:
 
 
 def _write_keys(keys: tuple[ApiKey, ...]) -> str:
-    return _written(
+    return _flow_style(
         [{"application": key.application, "sha256": key.sha256, "scope": key.scope} for key in keys]
     )
 
@@ -107,10 +110,10 @@ def _read_issuer(value: Value) -> JwtIssuer:
 
 
 def _write_issuers(issuers: tuple[JwtIssuer, ...]) -> str:
-    return _written([asdict(issuer) for issuer in issuers])
+    return _flow_style([asdict(issuer) for issuer in issuers])
 
 
-def _written(entries: list[dict[str, Any]]) -> str:
+def _flow_style(entries: list[dict[str, Any]]) -> str:
     texts = [
         "{" + ", ".join(f"{name}: {_scalar(value)}" for name, value in entry.items()) + "}"
         for entry in entries

@@ -22,7 +22,8 @@ _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
 
 
 class InvalidPair(Exception):
-    """The pair cannot be used. ``of`` says which file is at fault; the message omits its path."""
+    """Raised if the certificate and key cannot be used. ``of`` says which of the two files is at
+    fault. The message does not include that file's path."""
 
     def __init__(self, of: Literal["certificate", "key"], reason: str) -> None:
         super().__init__(reason)
@@ -42,8 +43,9 @@ class Pair:
 
 
 def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
-    """Require both paths or neither, and validate the contents if ``files``. Raises
-    :class:`InvalidPair`, with the path in its message."""
+    """Check that the paths of the certificate and the key are either both given or both None. If
+    ``files`` is true, also validate their contents. Raises :class:`InvalidPair`, with the path in
+    its message."""
     if (certificate is None) != (key is None):
         raise (
             InvalidPair("key", "needs gateway.tls_certificate beside it")
@@ -60,7 +62,8 @@ def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
 
 
 def read(certificate: Path, key: Path) -> Pair:
-    """Read the pair from two paths, which may name the same file. Raises :class:`InvalidPair`."""
+    """Read and validate a certificate and its private key, which may be in the same file. Raises
+    :class:`InvalidPair`."""
     pair = Pair(_content("certificate", certificate), _content("key", key))
     context(pair)
     return pair
@@ -69,22 +72,23 @@ def read(certificate: Path, key: Path) -> Pair:
 def context(pair: Pair) -> ssl.SSLContext:
     """Return a server context for TLS 1.2 or 1.3 and HTTP/1.1, which requests no client
     certificate. Raises :class:`InvalidPair`."""
-    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    made.minimum_version = ssl.TLSVersion.TLSv1_2
-    made.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
-    made.set_alpn_protocols(["http/1.1"])
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_context.minimum_version = ssl.TLSVersion.TLSv1_2
+    server_context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
+    server_context.set_alpn_protocols(["http/1.1"])
     _check_certificate(pair.certificate)
-    with _named(pair.certificate) as certificate, _named(pair.key) as key:
+    with _as_path(pair.certificate) as certificate, _as_path(pair.key) as key:
         try:
-            made.load_cert_chain(certificate, key, password=_no_passphrase)
+            server_context.load_cert_chain(certificate, key, password=_no_passphrase)
         except _Encrypted:
             raise InvalidPair(
                 "key",
-                "holds a key with a passphrase; write it without one, readable by the node alone",
+                "holds a key with a passphrase; remove the passphrase, and make the file readable "
+                "only by the node's user",
             ) from None
         except ssl.SSLError as error:
             raise _invalid(error) from None
-    return made
+    return server_context
 
 
 def _check_certificate(pem: bytes) -> None:
@@ -120,8 +124,9 @@ def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
 
 
 @contextlib.contextmanager
-def _named(content: bytes) -> Generator[str]:
-    """Give bytes in memory a path, which OpenSSL requires, without writing the key to disk."""
+def _as_path(content: bytes) -> Generator[str]:
+    """Yield a path from which ``content`` can be read during the ``with`` block. OpenSSL requires a
+    path, and this one names a file in memory, so that the private key is not written to disk."""
     fd = memory_files.create("torpor-tls")
     try:
         with os.fdopen(os.dup(fd), "wb") as file:

@@ -50,35 +50,40 @@ Sql = list[Any]
 """A statement in rqlite's format: its text, then its arguments."""
 
 POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
-"""See :class:`runtime.common.pages.layout.State`."""
+"""The query for a replica's fencing token, its count of batches, and the start and writer of that
+token; see :class:`runtime.common.pages.layout.State`."""
 LARGEST: Final = 64 << 20
-"""The largest size of an encoded batch, in bytes. History does not decompress much more than
-this."""
+"""The maximum size of an encoded batch, in bytes. The code that reads history rejects log entries
+that decompress to much more than this."""
 
 _NEXT_TOKEN: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
 _COUNTED: Final = re.compile(r", epoch = ([0-9]+), batches = max\(batches, ([0-9]+)\) \+ 1 ")
 _DATED: Final = re.compile(r" /\* at ([0-9]+) \*/$")
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
-"""The keys of the table ``staged`` that are set aside for each stage."""
+"""How many row ids of the table ``staged`` are reserved for each stage of a large transaction."""
 STAGED_BYTES: Final = f"SELECT coalesce(max(n) / {_STAGE_ROWS} + 1, 0) * {STAGE_BYTES} FROM staged"
-"""Selects the approximate size of the stages that the outer file has."""
+"""The query for the approximate bytes of a large transaction that have been replicated in stages,
+but not yet applied."""
 _LENGTH_BITS: Final = 13
 """The length of any edit fits in this many bits."""
 _EDITS: Final = (
     f"key + 0, substr(?, value >> {_LENGTH_BITS}, value & {(1 << _LENGTH_BITS) - 1}) "
     "FROM json_each(?)"
 )
-"""Selects the place and the bytes of each edit, from the two arguments of :func:`_packed`."""
+"""The part of a SELECT that yields the position and the bytes of each edit. Its two parameters are
+the values that :func:`_packed` returns."""
 _EXECUTE: Final = 2
-"""The type of rqlited's command that runs statements, and the number of its field."""
+"""The type number of rqlited's command that runs statements. It is also the number of the protobuf
+field that has the command's request."""
 _KEYS_SWEPT: Final = 16
 """How many expired keys a batch may delete for each key that it stores."""
 _KEYS_EXPIRED: Final = 20_000
 """How many keys :func:`expiry` deletes at a time."""
 _ERASE: Final = "PRAGMA secure_delete = 1"
 _END_ERASE: Final = "PRAGMA secure_delete = 0"
-"""An outcome may have a tenant's rows, so SQLite has to overwrite a deleted one. The setting must
-not outlast its entry, or the bytes of a replica would depend on when its rqlited has started."""
+"""Switches ``secure_delete`` off again. It is on while idempotency keys are deleted, because their
+stored results may contain a tenant's rows. It must be off by the end of the same log entry, or a
+replica's bytes would depend on when its rqlited has started."""
 _BEFORE_APPLY: Final = "PRAGMA temp_store = MEMORY; PRAGMA cache_spill = -65536"
 """Prepares rqlited's connection for the batch that applies the stages. SQLite reads ``temp_store``
 when a transaction begins, so that batch cannot set it. Neither setting changes the file's contents.
@@ -88,20 +93,23 @@ when a transaction begins, so that batch cannot set it. Neither setting changes 
   free pages of the deleted stages as changed, and SQLite would write them just to cut them off."""
 _LAST_OF_TRAIL: Final = "n FROM trail ORDER BY n DESC LIMIT 1"
 _TRAIL_PAGES: Final = 256
-"""The trail keeps at least this many page writes."""
+"""When the table ``trail``, which lists recently changed pages, is trimmed, it keeps the rows for
+at least this many page writes."""
 _TRIM_EVERY: Final = 32
-"""One in so many batches deletes the oldest rows of the trail."""
+"""On average, one batch in this many deletes the oldest rows of the table ``trail``."""
 _decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
 
 
 class Invalid(Exception):
-    """A change set that no intact sandbox would send."""
+    """Raised if a sandbox's changed pages are malformed or too large for a batch. A sandbox that
+    works correctly never causes this."""
 
 
 @frozen
 class Key:
-    """An idempotency key to store. ``now`` and ``expired`` are Unix seconds: keys that were stored
-    before the latter may be deleted."""
+    """An idempotency key to store, with the digest and the encoded outcome of its request. ``now``
+    is the present time, and keys that were stored before ``expired`` may be deleted. Both are in
+    Unix seconds."""
 
     key: str
     digest: str
@@ -128,8 +136,8 @@ class Batch:
     foreign_keys: bool | None = None
 
     def statements(self, after: WriterState) -> list[Sql]:
-        """Return the statements of this batch, for a writer at the position ``after``. Raises
-        :class:`Invalid`."""
+        """Return the SQL statements of this batch. They take effect only on a replica that has the
+        fencing token and the batch count in ``after``. Raises :class:`Invalid`."""
         accepted = _accepted(after)
         statements = [_fence(after, self.changes, self.origins)]
         if self.changes is not None:
@@ -144,8 +152,9 @@ class Batch:
 
 
 def dated(statements: list[Sql], time: int) -> list[Sql]:
-    """Return the statements with ``time``, in Unix nanoseconds, as a comment in the first one. It
-    becomes their time in history, because rqlited dates its entries by one machine's clock."""
+    """Return the statements with ``time``, in Unix nanoseconds, as a comment in the first one.
+    History shows that time for the batch, because rqlited's own timestamps come from one machine's
+    clock, which may be wrong."""
     (sql, *arguments), *others = statements
     return [[f"{sql} /* at {time} */", *arguments], *others]
 
@@ -180,33 +189,36 @@ def _parameter(argument: int | bytes | str) -> bytes:
 
 
 def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
-    """Whether rqlited's results for a batch show that it has passed the fence."""
+    """Return whether rqlited's results for a batch show that the batch has passed its first
+    statement, the fence, which rejects an outdated writer."""
     return results[0].get("rows_affected") == 1
 
 
 def takeover(writer: int) -> list[Sql]:
-    """Return the statements that issue the next fencing token. After them, no earlier batch can
-    take effect any more. The last result is the row of :data:`POSITION`."""
+    """Return the statements with which a new writer raises the fencing token, after which no batch
+    of an earlier writer can take effect. ``writer`` is a random number that identifies this
+    takeover. The last result is the row of :data:`POSITION`."""
     return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [TRAIL], [POSITION]]
 
 
 def expiry(before: int) -> list[Sql]:
-    """Return the statements that delete the idempotency keys from before this time, in Unix
-    seconds. They are sent with a takeover, and need no fence, because they are right whichever
-    writer sends them."""
+    """Return the statements that delete up to 20,000 idempotency keys that were stored before
+    ``before``, in Unix seconds. They are sent with a :func:`takeover`, and check no fencing token,
+    because they are correct whichever writer sends them."""
     expired = f"SELECT key FROM keys WHERE at < ? LIMIT {_KEYS_EXPIRED}"
     return [[_ERASE], [f"DELETE FROM keys WHERE key IN ({expired})", before], [_END_ERASE]]
 
 
 def end_of(token: int) -> list[Sql]:
-    """Return the statements that end this fencing token, unless another writer has ended it
-    already. The last result is the row of :data:`POSITION`."""
+    """Return the statements that raise the fencing token if it still equals ``token``, so that no
+    later batch with that token takes effect. The last result is the row of :data:`POSITION`."""
     return [[f"{_NEXT_TOKEN}0 WHERE epoch = ?", token], [POSITION]]
 
 
 def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
-    """Return the batch that stores one stage. ``edits`` is in MessagePack. Stage 0 first deletes
-    all earlier stages, and does nothing else if ``edits`` is None. Raises :class:`Invalid`."""
+    """Return the statements that store part ``number`` of a large transaction in the table
+    ``staged``. ``edits`` is in MessagePack. Part 0 first deletes what earlier transactions have
+    left there, and does only that if ``edits`` is None. Raises :class:`Invalid`."""
     accepted = _accepted(after)
     statements = [_fence(after, None, ())]
     if not number:
@@ -238,19 +250,20 @@ def _fence(after: WriterState, changes: ChangeSet | None, origins: Sequence[obje
 
 
 def position_in_fence(sql: str) -> WriterState | None:
-    """Return the position after which a batch was written, given the text of its first statement.
-    Returns None if that is no fence, as in a takeover."""
-    found = _COUNTED.search(sql)
-    return found and WriterState(int(found[1]), int(found[2]))
+    """Return the fencing token and the batch count that a batch expects, given the text of its
+    first statement. Return None if that statement is not a fence, as in a takeover."""
+    match = _COUNTED.search(sql)
+    return match and WriterState(int(match[1]), int(match[2]))
 
 
 def _accepted(after: WriterState) -> str:
-    """Return the condition of every statement that follows the fence."""
+    """Return an SQL condition that is true only if the batch has passed its fence. Each later
+    statement of the batch must have this condition."""
     return f"(SELECT epoch = {after.fencing_token} AND head NOT NULL FROM state)"
 
 
 def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
-    # One stage at a time, so that the pages take the space that the stages before them have left.
+    # Apply and delete one stage at a time, so that new pages reuse the space of earlier stages.
     for first in range(0, changes.stages * _STAGE_ROWS, _STAGE_ROWS):
         rows = f"FROM staged WHERE {accepted} AND n BETWEEN {first} AND {first + _STAGE_ROWS - 1}"
         yield [f"INSERT INTO edits SELECT at, bytes {rows} ORDER BY n; DELETE {rows}"]
@@ -267,8 +280,9 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
 
 
 def _extend_trail(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
-    """Append a change set to the trail, if there is one or it may begin
-    (:mod:`runtime.common.pages.trail`)."""
+    """Yield the statements that record a change set's pages in the table ``trail``
+    (:mod:`runtime.common.pages.trail`). An empty trail gets a row only if the change set writes the
+    whole file."""
     row = f"n + {min(max(changes.pages, 1), 1 << 32)}, {changes.base}, {changes.head}, ?"
     last = "coalesce(max(n), 0) AS n FROM trail" if changes.is_whole else _LAST_OF_TRAIL
     yield [f"INSERT INTO trail SELECT {row} FROM (SELECT {last}) WHERE {accepted}", changes.touched]
@@ -295,8 +309,8 @@ def _packed(edits: Edits) -> tuple[bytes, str]:
 
 
 def _store(keys: Sequence[Key], accepted: str) -> Iterator[Sql]:
-    # A key is never older than those before it, or the next writer would delete the keys of one
-    # whose clock is behind.
+    # A new key is never dated before the stored ones. Otherwise the keys of a writer whose clock is
+    # behind would look expired to the next writer, which would delete them.
     at = "max(value ->> 1, coalesce((SELECT max(at) FROM keys), 0))"
     columns = f"value ->> 0, {at}, value ->> 2, unhex(value ->> 3)"
     rows = [(key.key, key.now, key.digest, key.outcome.hex()) for key in keys]

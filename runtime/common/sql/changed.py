@@ -1,4 +1,4 @@
-"""Turns an :class:`Effect` into the changes that clients see."""
+"""Turns the recorded :class:`Effect` of a write into the list of changed rows that clients see."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ _decode: Final = msgspec.json.Decoder(list[Change]).decode
 
 
 def listed_changes(effect: Effect) -> list[Change]:
-    """Return the recorded rows of an effect, and a ``reload`` for each table that has other
-    changes. Raises ``msgspec.DecodeError`` if a sandbox has made up the rows."""
+    """Return the changed rows that ``effect`` has recorded, and a ``reload`` notice for each table
+    that has further changes. Raises ``msgspec.DecodeError`` if the sandbox has sent malformed
+    rows."""
     # An update without columns stands for a row that was replaced by an equal one.
     rows = [change for change in _decode(effect.rows or "[]") if change.row != {}]
     # An index that only triggers have changed follows from the rows of its table.
@@ -23,7 +24,8 @@ def listed_changes(effect: Effect) -> list[Change]:
 
 
 def with_text_integers(change: Change) -> Change:
-    """Return a change in which the integers that a double cannot hold are texts."""
+    """Return a copy of ``change`` in which each integer that is too large for a JavaScript number
+    is a decimal string."""
 
     def convert(row: dict[str, Any] | None) -> dict[str, Any] | None:
         return row and {

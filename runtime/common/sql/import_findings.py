@@ -1,5 +1,6 @@
-"""What an import has found out about a database. A sandbox sends this to the gateway, which adds it
-to its response, so this module does not load SQLite."""
+"""The warnings and notes of an import. A sandbox sends them to the gateway worker, which adds them
+to its response. They have a module of their own, so that the worker can use it without the code
+that runs the import."""
 
 from __future__ import annotations
 
@@ -10,16 +11,18 @@ from msgspec import Struct
 _SENTENCES: Final = 100
 _CHARACTERS: Final = 800
 MAX_BYTES: Final = 1 << 20
-"""An upper bound for the JSON of :meth:`Findings.shortened`."""
+"""An upper bound on the size of :meth:`Findings.shortened`, when it is encoded as JSON."""
 
 
 class Findings(Struct):
-    """Sentences for the person who imports a database."""
+    """What an import has checked and found, as sentences for the person who imports the
+    database."""
 
     checked: list[str] = []
     """The checks that have run."""
     warnings: list[str] = []
-    """What does not work: statements that fail, and searches that return wrong rows."""
+    """What will not work in the imported database: statements that fail, and searches that return
+    wrong rows."""
     notes: list[str] = []
     """What the import has changed or left out, and rows that violate a constraint."""
 

@@ -44,10 +44,12 @@ most this many semicolons."""
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})
 MIGRATE: Final = "apply migration"
-"""The verb of :meth:`runtime.common.sql.plans.Plan.statement`. No SQL text has this verb."""
+"""The verb (kind of statement) of the internal statement that applies migrations; see
+:meth:`runtime.common.sql.plans.Plan.statement`. :func:`verb` never returns it, so a client cannot
+send one."""
 REVERT: Final = "revert request"
-"""The verb of a statement whose argument is a :data:`runtime.common.sql.reverts.Step`. No SQL text
-has it either."""
+"""The verb of the internal statement that runs one step of a revert. Its argument is a
+:data:`runtime.common.sql.reverts.Step`. :func:`verb` never returns it."""
 WRITES: Final = (
     DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate", MIGRATE, REVERT}
 )
@@ -58,15 +60,18 @@ ENDS: Final = frozenset({"commit", "rollback"})
 CONTROL: Final = BEGINS | ENDS | {"savepoint", "release", "rollback to"}
 PRAGMAS: Final = frozenset({"pragma", "pragma header", "pragma optimize"})
 EMPTY: Final = "empty"
-"""The verb of a text that has only comments. An unknown first word gives the verb ``""``."""
+"""The verb that :func:`split` gives to a text without any statement, such as one that has only
+comments. A statement with an unknown first word has the verb ``""`` instead."""
 DESCRIBE: Final = "describe"
-"""No text has this verb. A statement that is given it is only prepared, and not run."""
+"""The verb that makes a sandbox only prepare a statement, and not run it. :func:`verb` never
+returns it."""
 PAGES: Final = "read pages"
-"""The verb of a statement whose argument is a :class:`runtime.common.sql.messages.Progress`, and
-whose result is a :class:`runtime.common.sql.messages.Part`. No text has this verb either."""
+"""The verb of the internal statement that reads pages for a client's local copy of a database. Its
+argument is a :class:`runtime.common.sql.messages.Progress`, and its result a
+:class:`runtime.common.sql.messages.Part`. :func:`verb` never returns it."""
 
 ROWIDS: Final = ("rowid", "_rowid_", "oid")
-"""The names of a row's id, as far as no column has them."""
+"""The names by which SQL can refer to a row's id, unless the table has a column of that name."""
 
 _SYNONYMS: Final = {"replace": "insert", "values": "select", "end": "commit"}
 _KNOWN: Final = WRITES | READS | CONTROL | {"attach", "detach"}
@@ -85,7 +90,8 @@ def literal(text: str) -> str:
 
 
 def unquoted(token: str) -> str:
-    """Return the name or text that a token stands for."""
+    """Return the identifier or string that a token stands for, without its quotes. A token without
+    quotes is returned as it is."""
     if token[:1] == "[":
         return token[1:-1]
     if token[:1] in ("'", '"', "`"):
@@ -96,38 +102,41 @@ def unquoted(token: str) -> str:
 def tokens(sql: str, at: int = 0) -> Iterator[str]:
     """Yield the tokens from offset ``at`` on, without comments. Each character of an operator is a
     separate token."""
-    while found := _TOKEN.match(sql, at):
-        at = found.end()
-        yield found[1]
+    while match := _TOKEN.match(sql, at):
+        at = match.end()
+        yield match[1]
 
 
 def spans(sql: str) -> Iterator[tuple[int, int]]:
     """Yield the offsets at which each token begins and ends."""
     at = 0
-    while found := _TOKEN.match(sql, at):
-        at = found.end()
-        yield found.span(1)
+    while match := _TOKEN.match(sql, at):
+        at = match.end()
+        yield match.span(1)
 
 
 def comments(sql: str) -> Iterator[tuple[int, int]]:
     """Yield the offsets at which each comment begins and ends."""
-    return (found.span() for found in _COMMENTS.finditer(sql) if found[1])
+    return (match.span() for match in _COMMENTS.finditer(sql) if match[1])
 
 
 def words(sql: str, count: int, at: int = 0) -> list[str]:
-    """Return the first ``count`` tokens in lower case, padded with empty texts."""
-    found = [token.lower() for token in islice(tokens(sql, at), count)]
-    return found + [""] * (count - len(found))
+    """Return the first ``count`` tokens from the offset ``at`` on, in lower case. If there are
+    fewer, the list is padded with empty strings."""
+    leading = [token.lower() for token in islice(tokens(sql, at), count)]
+    return leading + [""] * (count - len(leading))
 
 
 def parameters(sql: str) -> Iterator[str]:
-    """Yield each occurrence of a parameter, as it is written."""
+    """Yield each parameter in the SQL text as it is written, such as ``?`` or ``:name``, including
+    repetitions."""
     return filter(None, _PARAMETER.findall(sql))
 
 
 def split(sql: str, limit: int) -> tuple[tuple[str, str], ...]:
-    """Return the text, without its semicolon, and the verb of each statement. There is always at
-    least one. A long text is split no further than ``limit + 1`` statements."""
+    """Split SQL into statements. Return the text of each, without its semicolon, and its
+    :func:`verb`. The result has at least one statement. Splitting a long text stops after ``limit +
+    1`` statements."""
     if len(sql) <= _CACHED and sql.count(";") <= _CACHED_STATEMENTS:
         return _split_short(sql)
     return tuple(islice(_split(sql), limit + 1))
@@ -140,23 +149,23 @@ def _split_short(sql: str) -> tuple[tuple[str, str], ...]:
 
 def _split(sql: str) -> Iterator[tuple[str, str]]:
     at = 0
-    found = False
+    has_statement = False
     while (begin := _skip(_BETWEEN, sql, at)) < len(sql):
         at = _skip(_TO_SEMICOLON, sql, begin)
         if at < len(sql) and sql[begin] in "cCeE" and _is_trigger(sql, begin):
             # As in sqlite3_complete(): a trigger ends with "; END".
             ends = (end.end() for end in _TRIGGER_END.finditer(sql, at) if end[1])
             at = _skip(_TO_SEMICOLON, sql, next(ends, len(sql)))
-        found = True
+        has_statement = True
         text = sql[begin:at]
         yield text, verb(text)
-    if not found:
+    if not has_statement:
         yield "", EMPTY
 
 
 def _skip(pattern: re.Pattern[str], sql: str, at: int) -> int:
-    found = pattern.match(sql, at)
-    return found.end() if found else at
+    match = pattern.match(sql, at)
+    return match.end() if match else at
 
 
 def _is_trigger(sql: str, at: int) -> bool:
@@ -165,8 +174,9 @@ def _is_trigger(sql: str, at: int) -> bool:
 
 
 def verb(sql: str) -> str:
-    """Classify one statement. Returns a member of one of the sets above, ``attach``, ``detach``, or
-    an empty string if the first word is unknown."""
+    """Return the *verb* of one statement, which is its kind, such as ``select`` or ``begin
+    immediate``. That is a member of one of this module's sets, ``attach``, ``detach``, or an empty
+    string if the first word is unknown."""
     (first,) = words(sql, 1)
     if first == "with":
         return _after_with(sql)
@@ -189,15 +199,16 @@ def verb(sql: str) -> str:
 
 
 def _after_with(sql: str) -> str:
-    """The verb follows the parenthesis that closes the last table expression."""
+    """Return the verb of a statement that begins with WITH. It is the keyword after the parenthesis
+    that closes the last common table expression."""
     bare = _COMMENTS.sub(" ", sql)  # without comments and quoted texts
     at = 0
     depth = 0
-    for found in _VERB_AFTER_WITH.finditer(bare):
-        depth += bare.count("(", at, found.end()) - bare.count(")", at, found.end())
-        at = found.end()
+    for match in _VERB_AFTER_WITH.finditer(bare):
+        depth += bare.count("(", at, match.end()) - bare.count(")", at, match.end())
+        at = match.end()
         if not depth:
-            return _SYNONYMS.get(word := found[1].lower(), word)
+            return _SYNONYMS.get(word := match[1].lower(), word)
     return "select"
 
 

@@ -23,27 +23,32 @@ from runtime.common.requests.problems import is_known
 from runtime.common.sql.lexer import WRITES
 
 BEHIND: Final = "schema-behind"
+"""The problem type for a request whose database lacks a migration that the request needs."""
 FORBIDDEN: Final = "forbidden"
 STAGE_BYTES: Final = 512 << 10
-"""A change set is divided into stages of about this size. Each is one entry of the Raft log, of
-which rqlited keeps the last hundreds in memory."""
+"""The changed pages of a large transaction are replicated in parts, called *stages*, of about this
+size. Each stage is one entry of the Raft log, and rqlited keeps the last few hundred entries in
+memory."""
 GROUP: Final = 128
 """The most requests in one :class:`SandboxJob`."""
 QUICK_S: Final = 0.01
-"""The CPU time for a group of reads."""
+"""The seconds of CPU time that a group of reads may take together in a sandbox. A read that exceeds
+them runs again by itself."""
 DETAIL_CHARACTERS: Final = 2000
-"""The longest message of an error."""
+"""The maximum length of an error message. A longer one is truncated."""
 PRAGMA_CHARACTERS: Final = 64
 """The longest value of a pragma that a session remembers."""
 SAFE_INTEGER: Final = 2**53 - 1
-"""A JavaScript number holds every integer up to this one."""
+"""The largest integer up to which a JavaScript number can hold every integer exactly."""
 EFFECT_BYTES: Final = 512 << 10
 """The rows that a request has changed are recorded only up to this size, as JSON."""
 EFFECT_TABLES: Final = 256
+"""The most tables that an :class:`Effect` can list."""
 EFFECT_NAME: Final = 256
-"""An effect has at most so many tables, and so many characters in the name of each."""
+"""The most characters in the name of a table that an :class:`Effect` lists."""
 MAX_COPY_PAGES: Final = (1 << 25) - 1
-"""The largest database that can have a local copy, in pages. That is 128 GiB."""
+"""The size, in pages, of the largest database of which a client can keep a local copy. That is 128
+GiB."""
 
 T = TypeVar("T")
 Consistency = Literal["weak", "strong", "none"]
@@ -51,20 +56,23 @@ _Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
 
 
 class Statement(Struct, frozen=True, array_like=True):
-    """One SQL statement. ``verb`` classifies it (see :func:`runtime.common.sql.lexer.verb`).
-    ``entry`` is the index of the client's text that contains it, or -1 if the gateway has added
-    it."""
+    """One SQL statement. ``verb`` is its kind (see :func:`runtime.common.sql.lexer.verb`). A client
+    may send a list of SQL texts, and ``entry`` is the index of the one that contains this
+    statement, or -1 if the gateway has added the statement."""
 
     sql: str
     verb: str
     args: list[Any] | dict[str, Any] | None = None
     entry: int = -1
     named: dict[str, Any] | None = None
-    """Hrana's arguments by name, besides those by position. The sandbox merges the two."""
+    """The named arguments of a statement from a libSQL client (Hrana), which may have positional
+    ones in ``args`` too. The sandbox merges the two."""
     sql_of: int = -1
+    """After :meth:`Request.packed`, the index of an earlier statement that has this one's text. It
+    is -1 if this statement has its own."""
     args_of: int = -1
-    """In a packed request, ``sql_of`` and ``args_of`` are the indexes of the earlier statements
-    that hold this statement's text and arguments. Otherwise they are -1."""
+    """After :meth:`Request.packed`, the index of an earlier statement that has this one's
+    arguments. It is -1 if this statement has its own."""
 
 
 verb_of: Final = attrgetter("verb")
@@ -76,19 +84,21 @@ def writes(statements: Iterable[Statement]) -> bool:
 
 
 class Form(Struct, frozen=True, array_like=True):
-    """How results are written as JSON."""
+    """The options for encoding the results of statements as JSON."""
 
     rows: bool = False
-    """Rows are arrays, with ``columns`` and ``types`` beside them. Otherwise they are objects."""
+    """If this is true, each row is an array, and the result also has ``columns`` and ``types``.
+    Otherwise each row is an object."""
     big_integers_as_text: bool = False
     hrana: bool = False
-    """Results are written as members of Hrana's ``StmtResult``. The columns are then part of
-    :attr:`Result.counts`."""
+    """Whether results have the fields of a ``StmtResult`` in Hrana, the protocol of libSQL. The
+    list of columns is then part of :attr:`Result.counts`."""
 
 
 class State(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a connection remembers between its statements, besides a transaction and temporary
-    tables. The client keeps it, so an idle session holds nothing on a node."""
+    """The pragmas and counters that a client's SQLite connection keeps between statements. The
+    client stores this and sends it with each request, so an idle session without a transaction or
+    temporary tables holds nothing on a node."""
 
     pragmas: Annotated[dict[_Short, _Short], Meta(max_length=64)] = {}
     last_insert_rowid: Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)] = 0
@@ -97,8 +107,9 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Failure(Struct, frozen=True, omit_defaults=True):
-    """An error. ``type`` is the type of a problem document, ``code`` is the name of SQLite's
-    extended result code, and ``limit`` names the limit of the type ``too-large``."""
+    """The error of a failed request. ``type`` is a problem type
+    (:mod:`runtime.common.requests.problems`), and ``code`` the name of SQLite's extended result
+    code. For the type ``too-large``, ``limit`` names the limit that was exceeded."""
 
     type: str
     detail: str
@@ -116,21 +127,24 @@ class Failure(Struct, frozen=True, omit_defaults=True):
 
 
 class Step(Struct, frozen=True, array_like=True):
-    """Makes a request a step of a session."""
+    """Identifies a request as one *step* of a session, which is a series of requests that share one
+    SQLite connection."""
 
     session: str = ""
     """The token of the session, or an empty string if this step begins a new session."""
     number: int = 0
-    """A step that is repeated with its number has one effect."""
+    """The step's sequence number in its session. A step that is sent again with the same number
+    takes effect only once."""
     nonce: str = ""
-    """Distinguishes this step from another one with the same number. Its outcome has the same
-    nonce."""
+    """A value that distinguishes this step from a different one with the same number. The step's
+    :class:`Outcome` repeats it."""
     close: bool = False
-    """The session ends afterwards."""
+    """Whether the session ends after this step."""
 
 
 class Request(Struct, array_like=True, tag=True):
-    """The statements of one client, which run in order. Each dialect translates to this."""
+    """The statements of one client's request, which run in order. Each of the gateway's APIs
+    (Torpor's own, its sessions, and libSQL's) translates its requests to this type."""
 
     statements: list[Statement]
     form: Form = Form()
@@ -138,46 +152,52 @@ class Request(Struct, array_like=True, tag=True):
     """The state of the client's session. It is None if the client has no session, and then nothing
     outlives the request."""
     implicit: bool = False
-    """The gateway has begun the transaction, not the client."""
+    """Whether the statements' transaction was begun by the gateway, and not by the client."""
     fetch: int = 0
-    """The last statement returns at most this many rows, and keeps its cursor. 0: all rows."""
+    """The most rows to return from the last statement, whose cursor then stays open for the rest. 0
+    means all rows."""
     key: str = ""
-    """If this idempotency key is stored, nothing runs."""
+    """The request's idempotency key, or empty. If the database has already stored this key, no
+    statement runs, and the stored outcome is returned."""
     rejected: Failure | None = None
-    """If this is set and ``key`` is not stored, the request fails with this error and nothing
-    runs."""
+    """An error with which the request is to fail without running anything. It does not apply if the
+    idempotency key ``key`` is stored, in which case the stored outcome is returned."""
     seconds: float = 0.0
     """How long the request may take, in seconds."""
     serial: int = 0
-    """If not 0, ``key`` is used for one request after another, and this numbers them. The request
-    also runs if the key is stored with a lower number."""
+    """If this is not 0, the idempotency key ``key`` is reused for a series of requests, and this is
+    the request's number in that series. A key that was stored with a lower number does not prevent
+    the request from running."""
     schema: tuple[int, str] = (0, "")
     """The number and digest of a migration. The request fails with :data:`BEHIND` unless the
     database has that migration. If the digest is empty, only the number is compared."""
     closes: bool = False
-    """The client discards its ``state`` after this request."""
+    """Whether the client discards its session's ``state`` after this request."""
     counters_known: bool = True
-    """This is False if the client has not written with this ``state``. libSQL's clients begin a new
-    state for each statement, so ``last_insert_rowid()`` would miss the insert that the program
-    means."""
+    """Whether the counters in ``state`` reflect a write by this client. If not, functions such as
+    ``last_insert_rowid()`` fail unless the write is in the same request or transaction. libSQL's
+    clients begin a new state for each statement, so the value would miss the insert that the
+    program means."""
     read_only: bool = False
-    """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
+    """Whether the caller has only the scope ``read``. If so, a statement that writes fails with
+    :data:`FORBIDDEN`."""
     row_limit: int = 0
-    """If this is not 0, a transaction fails with :data:`FORBIDDEN` if it changes more rows, or the
-    schema."""
+    """If this is not 0, a transaction fails with :data:`FORBIDDEN` if it changes more than this
+    many rows, or changes the schema."""
     dry_run: bool = False
-    """The statements may write without the write lock. Their changes are described in
-    :attr:`Outcome.preview`, and then discarded."""
+    """Whether this is a dry run. Its statements may write without the write lock, and their changes
+    are described in :attr:`Outcome.preview`, and then discarded."""
     migration: Statement | None = None
-    """In a dry run, this :meth:`runtime.common.sql.plans.Plan.statement` runs first, and has no
-    result."""
+    """For a dry run, a statement that applies migrations
+    (:meth:`runtime.common.sql.plans.Plan.statement`). It runs before ``statements``, and adds no
+    result to the outcome."""
 
     # The remaining fields decide where the request runs. A sandbox ignores them.
     database: str = ""
     consistency: Consistency = "weak"
     wake: bool | Literal["never"] | None = True
-    """``consistency`` and ``wake`` apply to reads, and are described in
-    ``specs/reference/http.md``."""
+    """Whether a read wakes a hibernating database, or is answered from its files if possible.
+    ``specs/reference/http.md`` describes the values of this field and of ``consistency``."""
     digest: str = ""
     """The digest of the request. It is stored with ``key``, to detect a key that is reused for
     another request."""
@@ -204,27 +224,28 @@ class Request(Struct, array_like=True, tag=True):
         arguments = dict[int, int]()
         statements = list[Statement]()
         for n, statement in enumerate(self.statements):
-            short = statement
+            packed = statement
             if (first := texts.setdefault(statement.sql, n)) < n:
-                short = replace(short, sql="", sql_of=first)
+                packed = replace(packed, sql="", sql_of=first)
             if statement.args and (first := arguments.setdefault(id(statement.args), n)) < n:
-                short = replace(short, args=None, args_of=first)
-            statements.append(short)
+                packed = replace(packed, args=None, args_of=first)
+            statements.append(packed)
         return replace(self, statements=statements)
 
     def unpack(self) -> None:
-        """Undo :meth:`packed`, after decoding."""
+        """Restore, in place, the texts and arguments that :meth:`packed` has replaced by references
+        to earlier statements. Call this after decoding a request."""
         statements = self.statements
-        for n, short in enumerate(statements):
-            if short.sql_of >= 0:
-                statements[n] = replace(short, sql=statements[short.sql_of].sql, sql_of=-1)
-            if short.args_of >= 0:
-                args = statements[short.args_of].args
+        for n, packed in enumerate(statements):
+            if packed.sql_of >= 0:
+                statements[n] = replace(packed, sql=statements[packed.sql_of].sql, sql_of=-1)
+            if packed.args_of >= 0:
+                args = statements[packed.args_of].args
                 statements[n] = replace(statements[n], args=args, args_of=-1)
 
 
 class ExpireKeys(Struct, frozen=True, array_like=True, tag=True):
-    """Deletes a database's expired idempotency keys. The result is None."""
+    """A request to delete a database's expired idempotency keys. Its result is None."""
 
     database: str
 
@@ -234,15 +255,15 @@ EXPIRE_KEYS: Final = "expire-keys"
 
 
 class WriterState(Struct, frozen=True, array_like=True):
-    """How far a replica is: the fencing token of the newest writer, and how many batches it has
-    applied."""
+    """A replica's position in the sequence of writes: the fencing token of the newest writer, and
+    the number of batches that the replica has applied."""
 
     fencing_token: int = 0
     batches: int = 0
 
 
 class SandboxJob(Struct, array_like=True):
-    """Requests for one database."""
+    """A worker's message to a sandbox, with requests to run on the sandbox's database."""
 
     source: str
     """Identifies the database's files. It is the same in all messages to one sandbox."""
@@ -250,33 +271,39 @@ class SandboxJob(Struct, array_like=True):
     """The requests to run. If the list is empty, the sandbox closes the files and does not
     reply."""
     lock: WriterState | None = None
-    """If this is set, the caller holds the write lock, and the replica has to be at exactly this
-    position."""
+    """If this is set, the worker holds the database's write lock, and the replica must have exactly
+    this fencing token and batch count."""
     batches: int = 0
-    """In a job without the write lock, the replica must have at least this many batches."""
+    """For a job without the write lock, the number of batches that the replica must have applied at
+    least, so that the reads are not stale."""
     session: Literal["", "open", "resume"] = ""
     """If this is empty, the requests are independent. Otherwise there is one request, which is a
     step of a session."""
     quick: bool = False
-    """The requests are reads, and share :data:`QUICK_S` of CPU time."""
+    """Whether the requests are a group of reads, which together may take only :data:`QUICK_S`
+    seconds of CPU time."""
     past: bool = False
-    """The job needs the files of past states, which the sandbox requests first."""
+    """Whether the job needs files with past states of the database. If so, the sandbox first
+    requests those from the worker."""
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
-    """The result of one statement, as members of a JSON object. Either part may be empty. Neither
-    has a default, or each byte of a hostile reply could become an object."""
+    """The result of one statement, as two fragments of a JSON object without its braces. Either may
+    be empty. The fields have no defaults, because a compromised sandbox could otherwise make the
+    worker allocate an object for each byte of a reply."""
 
     counts: bytes
     rows: bytes
 
     def json(self, *more: bytes) -> bytes:
-        """The JSON object, with ``more`` members."""
+        """Return the result as a complete JSON object. ``more`` are further encoded
+        ``"name":value`` pairs to include."""
         return b"{%b}" % b",".join(filter(None, (self.counts, self.rows, *more)))
 
 
 class Outcome(Struct, array_like=True, omit_defaults=True):
-    """What became of one request: a result for each statement before the one that failed."""
+    """The outcome of one request. ``results`` has an entry for each statement that has succeeded.
+    If a statement has failed, ``error`` says why, and no later one has a result."""
 
     results: list[Result] = []
     error: Failure | None = None
@@ -285,25 +312,28 @@ class Outcome(Struct, array_like=True, omit_defaults=True):
     """The digest and the encoded outcome that are stored for the request's idempotency key. If this
     is set, nothing has run."""
     repeated: bool = False
-    """This is the stored outcome of an earlier request with the same idempotency key."""
+    """Whether this is the stored outcome of an earlier request with the same idempotency key."""
     left_no_transaction: bool = False
-    """Without a session: no transaction was open after SQLite's error. If there was one before,
-    SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
+    """For a failed request outside a session, whether no transaction was open after SQLite's error.
+    If one was open before, SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
 
     # The worker adds the rest.
     asleep: bool = False
-    """The result comes from a hibernating database, and has its newest rows."""
+    """Whether the request was answered from the files of a hibernating database. Those have the
+    newest rows."""
     age_s: float | None = None
-    """Always None. It keeps the later fields in their places, because outcomes are stored as
-    arrays with idempotency keys."""
+    """This field is unused, and always None. It cannot be removed, because outcomes are stored as
+    arrays with idempotency keys, and the later fields must keep their positions."""
     session: str | None = None
-    """After a step: the token of its session, if that still holds something."""
+    """After a step of a session, the token with which the client continues it. This is None unless
+    the session still has something on the node, such as a transaction, a cursor or a temporary
+    table."""
     in_transaction: bool = False
     nonce: str = ""
     """The nonce of the request's :class:`Step`."""
     preview: Annotated[bytes, Since(3)] = b""
-    """After a dry run, its sandbox puts the JSON of
-    :class:`runtime.common.operations.changes.Preview` here."""
+    """For a dry run, what it would have changed: a
+    :class:`runtime.common.operations.changes.Preview` as JSON."""
 
     @property
     def behind(self) -> bool:
@@ -312,8 +342,9 @@ class Outcome(Struct, array_like=True, omit_defaults=True):
 
 
 class ChangeSet(Struct, frozen=True, array_like=True):
-    """What a session has committed. It turns the contents named ``base`` into those named
-    ``head``; see :mod:`runtime.common.pages.layout`."""
+    """The changes to pages that a sandbox has committed locally, and that are still to be
+    replicated. ``base`` and ``head`` are random numbers that identify the database's contents
+    before and after them; see :mod:`runtime.common.pages.layout`."""
 
     base: Annotated[int, Meta(ge=0, le=2**62)]
     head: Annotated[int, Meta(ge=0, le=2**62)]
@@ -322,19 +353,23 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     edits are applied before ``edits``."""
     edits: Edits
     growth: int
-    """How many more pages are in use afterwards. It may be negative."""
+    """By how many pages the number of the database's pages in use grows. It is negative if pages
+    are freed."""
     migrations: list[AppliedMigration] | None = None
-    """The new record of migrations, if that has changed."""
+    """The database's new list of applied migrations, or None if that list has not changed."""
     pages: int = 0
-    """How many pages it writes or frees."""
+    """How many pages the change set writes or frees."""
     by_deletes: bool = False
-    """Whether all statements that have written it are DELETE statements."""
+    """Whether all statements that have contributed to the change set are DELETE statements."""
     in_use: int = 0
-    """How many pages are in use afterwards."""
+    """How many pages of the database are in use after the change set."""
     touched: Annotated[bytes, Meta(max_length=trail.MAX_BYTES)] = b""
-    """The pages that it writes, frees or appends; see :func:`runtime.common.pages.trail.packed`."""
+    """The numbers of the pages that the change set writes, frees or appends, encoded by
+    :func:`runtime.common.pages.trail.packed`."""
     is_whole: bool = False
-    """Whether it writes the whole file anew, so that a trail may begin with it."""
+    """Whether the change set rewrites every page of the database, as a first write or a VACUUM
+    does. Only such a change set can begin the list of changed pages
+    (:mod:`runtime.common.pages.trail`)."""
 
 
 _PageNumber = Annotated[int, Meta(ge=1, le=MAX_COPY_PAGES)]
@@ -342,19 +377,22 @@ _Head = Annotated[int, Meta(ge=0, le=2**62)]
 
 
 class Progress(Struct, frozen=True, array_like=True):
-    """How far the pull of a local copy is. The copy has the contents ``base``, if any. Earlier
-    parts have brought its pages up to the number ``through`` to the contents ``head``."""
+    """How far a client has got in updating its local copy of a database. ``base`` identifies the
+    contents that the copy had at the start, or is None if it had none. Earlier responses have
+    updated the pages up to the number ``through`` to the contents ``head``."""
 
     base: int | None
     for_turso: bool = False
-    """The client has Turso's engine, which gets other definitions of triggers and indexes."""
+    """Whether the client reads its copy with Turso's engine, and so must be sent other definitions
+    of triggers and indexes than a client with SQLite."""
     head: int | None = None
     through: int = 0
 
 
 class Part(Struct, frozen=True, array_like=True):
-    """Some pages of the contents ``head``, which have ``count`` pages in all. ``following``
-    requests the next part, and is None in the last one."""
+    """One response in the update of a client's local copy. It has some ``pages`` of the database's
+    version ``head``, which has ``count`` pages in all. ``following`` is the argument with which to
+    request the next part, or None in the last part."""
 
     head: _Head
     count: _PageNumber
@@ -374,8 +412,8 @@ class Counts(Struct, frozen=True, array_like=True):
     updated: _Count
     deleted: _Count
     moved: _Count = 0
-    """How many rows an UPDATE has given another key. If the rows were not recorded, only changes of
-    a row id are counted. In an effect of version 0 this has no meaning."""
+    """How many rows have got another key by an UPDATE. If the rows themselves were not recorded,
+    only changes of a row id are counted. This has no meaning if :attr:`Effect.version` is 0."""
 
     @property
     def total(self) -> int:
@@ -383,35 +421,40 @@ class Counts(Struct, frozen=True, array_like=True):
 
 
 class Effect(Struct, omit_defaults=True):
-    """What a request or a session's transaction has changed, with its triggers and foreign keys. It
-    is logged with the batch, where it has no effect on the data."""
+    """Describes what a request, or a session's transaction, has changed, including changes by
+    triggers and foreign keys. It is stored in the Raft log entry for the change feed and for
+    reverts, and plays no part in applying the write."""
 
     tables: Annotated[dict[_Table, Counts], Meta(max_length=EFFECT_TABLES)] = {}
     schema: bool = False
-    """It has changed the schema or the file's header, or more tables than can be listed."""
+    """Whether the request has changed the schema or the file's header, or more tables than can be
+    listed."""
     reload: _Tables = []
     """The tables that have changes which are not in ``rows``."""
     indexes: _Tables = []
-    """The full-text indexes of other tables that have changed."""
+    """The changed full-text tables that index the contents of another table."""
     rows: Annotated[str, Meta(max_length=EFFECT_BYTES)] = ""
     """A JSON array of :class:`runtime.common.operations.changes.Change`, or empty. For a revert, a
     change may have two more members. ``replaced`` marks an update whose key now belongs to another
     row, and has the columns that are equal in both. ``rowid`` is the row id that a deleted or
     replaced row had, unless that is its key."""
     version: _Count = 0
-    """This is 1 if the effect is complete: it has the following fields, and marks replaced rows. It
-    is 0 in the logs of Torpor 0.3.0, and if there were too many tables."""
+    """The version of this format. In version 1, the fields after this one are filled in, and
+    ``rows`` marks replaced rows. The version is 0 in the logs of Torpor 0.3.0, and if the request
+    has changed too many tables."""
     same_tables: bool = False
-    """Although ``schema`` is set, all tables have the same definitions and row ids as before."""
+    """Whether all tables have the same definitions and row ids as before, although ``schema`` is
+    set."""
     altered: _Tables = []
     """The tables whose rows cannot be compared with earlier ones: those that were created, dropped,
     renamed, renumbered by VACUUM, or given other triggers or columns. An added column does not
     count."""
     direct: bool = False
-    """A statement has written a virtual table itself, and not by a trigger."""
+    """Whether a statement has written to a virtual table directly, and not through a trigger."""
     reverts: _Short = ""
-    """The :attr:`runtime.common.sql.reverts.LoggedRequest.name` of the request that this one has
-    undone completely."""
+    """If this request is a revert that has undone another request completely, the
+    :attr:`runtime.common.sql.reverts.LoggedRequest.name` of that request. Otherwise this is
+    empty."""
 
     @property
     def unrecorded(self) -> list[str]:
@@ -425,7 +468,8 @@ class Effect(Struct, omit_defaults=True):
 
     @property
     def changes_tables(self) -> bool:
-        """Whether any table may have other columns or other rows than ``rows`` shows."""
+        """Whether the request has changed the schema in a way that may have changed a table's
+        columns, or rows that ``rows`` does not list."""
         return self.schema and not self.same_tables
 
 
@@ -442,15 +486,22 @@ Status = Literal[
     "aborted",
     "lost",
 ]
-"""``files``: the sandbox waits for the database's open files, and ``past``: for those of past
-states. ``stage``: a part of a large change set, after which another reply follows. ``cache``: the
-sandbox waits for the size that its page cache may have, in bytes and as decimal digits. ``lock``:
-the next statement needs the write lock.
-``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
-only outcome has the error. ``fenced``: it shows a newer writer. ``lost``: the session's files were
-replaced, so its transaction is gone.
-``aborted``: no write of this job counts, because of the request that the last outcome stands for;
-without an error, that request is only too slow or too large to share a batch."""
+"""The status of a sandbox's :class:`Reply`:
+
+- ``done``: the job has ended.
+- ``files``: the sandbox waits for the descriptors of the database's files.
+- ``past``: the sandbox waits for the descriptors of files with past states.
+- ``stage``: the reply has one part of a large change set, and another reply follows.
+- ``cache``: the sandbox waits for the size that its page cache may have, in bytes and as decimal
+  digits.
+- ``lock``: the next statement needs the write lock.
+- ``behind``: the replica has not yet applied all batches that the job requires.
+- ``damaged``: the replica must not be read. The reply's only outcome has the error.
+- ``fenced``: the replica shows that a newer writer has taken over.
+- ``aborted``: all writes of this job are discarded, because of the request that the last outcome
+  belongs to. If that outcome has no error, the request is only too slow or too large to share a
+  batch with others.
+- ``lost``: the session's files were replaced, so its transaction is gone."""
 
 
 class Reply(Struct, array_like=True):
@@ -461,22 +512,26 @@ class Reply(Struct, array_like=True):
     changes: ChangeSet | None = None
     in_transaction: bool = False
     pinned: bool = False
-    """The session keeps its snapshot for the next step."""
+    """Whether the session goes on reading the same state of the database in its next step."""
     cursor: bool = False
     temporary: bool = False
-    """The session has temporary objects."""
+    """Whether the session has temporary objects, such as TEMP tables."""
     stage: bytes = b""
-    """With the status ``stage``: :data:`Edits` in MessagePack."""
+    """If the status is ``stage``, one part of a large change set: its :data:`Edits` in
+    MessagePack."""
     grown: bool = False
-    """The process has taken so much memory that it should not wait for more work."""
+    """Whether the sandbox has used so much memory that the worker should not reuse it for other
+    requests."""
     cpu_s: float = 0.0
-    """The CPU time of the job."""
+    """The seconds of CPU time that the job has taken."""
     effects: Annotated[list[Effect], Meta(max_length=GROUP)] = []
-    """With ``changes``: the effect of each request that has an outcome."""
+    """If ``changes`` is set, the rows that each request has changed, with one entry for each of
+    ``outcomes``."""
     cache_bytes: _Count = 0
-    """With the status ``cache``: the size that the page cache should have."""
+    """If the status is ``cache``, the size that the sandbox requests for SQLite's page cache."""
     keeps_cache: bool = False
-    """The sandbox still has the page cache that it was granted."""
+    """Whether the sandbox still uses the memory that the worker has granted it for a larger page
+    cache."""
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

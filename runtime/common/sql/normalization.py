@@ -29,7 +29,7 @@ READ: Final = 4096
 """At most this many characters of a statement are read. No further statement of a request is read
 once the earlier ones have this many in total."""
 TEXT_BYTES: Final = 1000
-"""The longest normalized text, in UTF-8."""
+"""The maximum size of a normalized text, in bytes of UTF-8. A longer one is truncated."""
 _STATEMENTS: Final = 64
 """At most this many statements of a request are read."""
 
@@ -46,7 +46,8 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL | re.ASCII,
 )
-"""The groups are the space and comments before a token, and then a value, a word or a symbol."""
+"""Matches one token. The first group is the whitespace and comments before it. The other three
+capture the token if it is a value, a word or a symbol, in that order."""
 _SIGNED: Final = re.compile(r"(?<=[(,=<>])( ?)[-+] ?\?")
 _LIST: Final = re.compile(r"\( ?\?(?: ?, ?\?)*+ ?(?:\)|\Z)")
 _EQUAL_ROWS: Final = re.compile(r"(\((?:[^()]++|\([^()]*+\))*+\))(?: ?, ?\1)++")
@@ -68,7 +69,8 @@ class Statement(Protocol):
 
     @property
     def verb(self) -> str:
-        """One of the gateway's fixed set of verbs, and never a word that a client has chosen."""
+        """The kind of statement, such as ``select``. It is one of a fixed set, and never a word
+        that a client has chosen, so it is safe to show."""
         ...
 
 
@@ -77,16 +79,17 @@ class Normalized:
     """The statements of one request, without their values."""
 
     id: str
-    """Eight hexadecimal digits, which are the same for the same normalized text."""
+    """A hash of the normalized text, in eight hexadecimal digits."""
     text: str
     """The normalized text, with the names of tables and columns. Show it only if SQLite has run the
     statements, because otherwise any word may be part of a value."""
     shape: str
-    """The text with ``_`` for each name."""
+    """The normalized text with ``_`` in place of each name. It is safe to show even if SQLite has
+    rejected the statements."""
 
 
 UNKNOWN: Final = Normalized(NO_STATEMENT, "", "")
-"""Stands for statements that were not normalized."""
+"""The placeholder for a request whose statements were not normalized."""
 
 
 def normalized(statements: Sequence[Statement]) -> Normalized:
@@ -98,11 +101,11 @@ def normalized(statements: Sequence[Statement]) -> Normalized:
         # This is a step of a session that only fetches rows, or that closes the session.
         return _finished("(no statement)", "(no statement)")
     parts = dict[str, Normalized]()
-    read = 0
+    characters_read = 0
     for statement in statements[:_STATEMENTS]:
         part = _of_statement(statement.sql[:READ], statement.verb)
         parts[part.id] = part
-        if (read := read + len(statement.sql)) >= READ:
+        if (characters_read := characters_read + len(statement.sql)) >= READ:
             break
     text = "; ".join(part.text for part in parts.values())
     return _finished(text, "; ".join(part.shape for part in parts.values()))

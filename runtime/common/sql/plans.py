@@ -16,36 +16,42 @@ from runtime.common.sql.lexer import MIGRATE
 from runtime.common.sql.messages import Statement
 
 NO_MIGRATION: Final = "none"
-"""The baseline of a database whose tables come from none of the migrations, so that all run."""
+"""The baseline which declares that a database has none of the migrations, although it has tables.
+All migrations then run on it."""
 LARGEST: Final = 1 << 20
 """The largest total size of one application's migration sets, in bytes."""
 TOO_LARGE: Final = (
-    f"the migrations of one application may have {LARGEST >> 20} MiB: import large data instead"
+    f"the migrations of one application may have {LARGEST >> 20} MiB in total: load large amounts "
+    "of data with an import instead"
 )
 
 
 class Migration(Struct, frozen=True, omit_defaults=True):
-    """One step of a schema, as :func:`runtime.sandbox.migrations.folders.parse` gives it. ``name``
-    and ``checksum`` identify it. The other fields may change when its folder grows."""
+    """One migration, as :func:`runtime.sandbox.migrations.folders.parse` has read it from the
+    user's folder. ``name`` and ``checksum`` identify it. The other fields may change when files are
+    added to the folder."""
 
     name: str
     checksum: str
     """SHA-256 of the statements, in hexadecimal."""
     statements: tuple[str, ...]
-    """None of them begins or ends a transaction."""
+    """The migration's SQL statements, without any that begin or end a transaction."""
     tool: str = ""
-    """The tool that has written the folder, if the files show that. Its table is created."""
+    """The migration tool that has written the folder, or empty if the files do not show that.
+    Torpor creates the table in which that tool lists its applied migrations."""
     keys: dict[str, dict[str, str]] = {}
-    """For each tool that may have applied the migration, how that tool's table identifies it; see
-    :mod:`runtime.sandbox.migrations.tool_tables`."""
+    """For each migration tool that may have applied this migration, the values by which that tool's
+    own table identifies it; see :mod:`runtime.sandbox.migrations.tool_tables`."""
     number: int = 0
-    """The number of the schema that it leads to. :func:`numbered` sets this and ``digest``."""
+    """The migration's sequence number, which is also the number of the schema that it produces.
+    :func:`numbered` sets this and ``digest``."""
     digest: str = ""
     """SHA-256 of the names and checksums of this migration and all before it."""
 
 
 def numbered(migrations: Iterable[Migration], first: int = 1) -> tuple[Migration, ...]:
-    """Return the migrations with their numbers and digests, for this order."""
+    """Return copies of the migrations that are numbered in the given order, from ``first`` on, and
+    have their cumulative digests."""
     result: list[Migration] = []
     digest = ""
     for number, migration in enumerate(migrations, first):
@@ -57,23 +63,28 @@ def numbered(migrations: Iterable[Migration], first: int = 1) -> tuple[Migration
 
 
 class Squash(Struct, frozen=True):
-    """The first migrations of a plan, up to the one named ``through``, stand for older ones. A
-    database has them if its record has the ``digest`` of the last of the older ones."""
+    """Records that older migrations were replaced by the first ones of a plan, up to the one named
+    ``through``. A database counts as having those if it has recorded the last of the older ones,
+    whose digest is ``digest``."""
 
     through: str
     digest: str
     replaced: tuple[tuple[str, str], ...] = ()
-    """The names and checksums of the older ones, also those of earlier squashes. Empty if the set
-    began with the squash, since only the databases' records have them then."""
+    """The name and checksum of each migration that this squash or an earlier one has replaced. It
+    is empty if the migration set was first pushed after the squash, because only the databases' own
+    records have them then."""
 
 
 class Plan(Struct, frozen=True, omit_defaults=True):
-    """Migrations in the order in which they run, and where databases without a record start."""
+    """The migrations of a migration set, in the order in which they run. The baselines say which of
+    them a database already has if it has tables, but no record of its migrations."""
 
     migrations: tuple[Migration, ...] = ()
-    """Their numbers are consecutive. The first is 1, unless they were squashed."""
+    """The migrations, with consecutive numbers. The first number is 1, unless older migrations were
+    squashed."""
     baseline: str = ""
-    """A database with tables and no record of the first migration has all up to this one."""
+    """The name of the last migration that a database is assumed to have, if it has tables but no
+    record of the first migration. It is empty if no such assumption is made."""
     baselines: dict[str, str] = {}
     """The baselines of single databases, by their names. These take precedence over
     ``baseline``."""
@@ -85,10 +96,11 @@ class Plan(Struct, frozen=True, omit_defaults=True):
 
     @property
     def last(self) -> int:
-        """The number of the newest schema; 0 without migrations."""
+        """The number of the last migration, or 0 if there is none."""
         return self.migrations[-1].number if self.migrations else 0
 
     def at(self, number: int) -> Migration | None:
+        """Return the migration with this number, or None if the plan has none."""
         index = number - self.migrations[0].number if self.migrations else -1
         return self.migrations[index] if 0 <= index < len(self.migrations) else None
 
@@ -128,5 +140,6 @@ def repetition(pending: Iterable[Migration], replaced: Iterable[tuple[str, str]]
 
 
 def title(migration: Migration) -> str:
-    """The text of :meth:`Plan.statement`, by which an undo finds the migration in a history."""
+    """Return the SQL comment that serves as the text of the statement which applies this migration.
+    Undoing a push searches a database's history for this text."""
     return f"-- migration {migration.number}: {migration.name}"

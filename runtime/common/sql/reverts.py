@@ -17,8 +17,9 @@ from runtime.common.sql.messages import Effect
 
 
 class LoggedRequest(Struct, frozen=True, array_like=True):
-    """A request that has taken effect. ``place`` is its index in the batch at ``position``, and
-    ``effect`` is None if it is unknown."""
+    """A committed request in a database's history. ``place`` is its index among the requests of the
+    batch at ``position``. ``effect`` describes the rows that it has changed, or is None if they are
+    unknown."""
 
     position: str
     place: int
@@ -26,20 +27,22 @@ class LoggedRequest(Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> str:
-        """Identifies the request within its database."""
+        """The text ``POSITION/PLACE``, which identifies the request within its database."""
         return f"{self.position}/{self.place}"
 
 
 def order_of(name: str) -> tuple[Position, int]:
-    """Return the position and the place in a :attr:`LoggedRequest.name`. Raises ValueError."""
+    """Parse a :attr:`LoggedRequest.name` into its position and its index in the batch, by which
+    requests can be sorted. Raises ValueError."""
     position, _, place = name.partition("/")
     return Position.parse(position), int(place)
 
 
 class Note(Struct, frozen=True, tag=True):
-    """The next requests of the log. Those of the first step begin with the whole batch of the
-    request to revert, whose name is ``target``. With ``last``, the log has no more at present, and
-    the result lists what is :class:`Pending`."""
+    """The step of a revert that gives the sandbox the next ``requests`` of the database's history.
+    The first step begins with the whole batch of the request to revert, whose name is ``target``.
+    If ``last`` is true, there are no more requests at present, and the result is a
+    :class:`Pending`."""
 
     target: str
     requests: list[LoggedRequest]
@@ -47,15 +50,16 @@ class Note(Struct, frozen=True, tag=True):
 
 
 class Compare(Struct, frozen=True, tag=True):
-    """Finds the rows of the request with this name. The job's past files are the states before and
-    after its position. The result lists what is still :class:`Pending`."""
+    """The step of a revert that finds which rows ``request`` has changed, if the log has not
+    recorded them. The sandbox compares files with the states before and after that request's batch.
+    The result is a :class:`Pending`."""
 
     request: str
 
 
 class Apply(Struct, frozen=True, tag=True):
-    """Puts the rows back, under the write lock. The result is a
-    :class:`runtime.common.operations.changes.Reverted`."""
+    """The last step of a revert, which puts the rows back while the worker holds the write lock.
+    The result is a :class:`runtime.common.operations.changes.Reverted`."""
 
     skip_conflicts: bool
     dry_run: bool
@@ -65,8 +69,9 @@ Step = Note | Compare | Apply
 
 
 class Pending(Struct, frozen=True):
-    """So many ``requests`` need a :class:`Compare`, and ``next`` is the name of the first. The
-    reverted request is known to have changed so many ``rows``."""
+    """What remains to be done before a revert can be applied. ``requests`` counts the requests that
+    still need a :class:`Compare`, and ``next`` is the name of the first. ``rows`` is how many rows
+    the request to revert is known to have changed."""
 
     requests: int = 0
     next: str = ""

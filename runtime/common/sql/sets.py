@@ -17,35 +17,40 @@ from runtime.common.operations.migrations import Fault, RolloutState, Wave
 from runtime.common.sql.plans import Migration, Plan
 
 SYSTEM_APP: Final = "torpor-system"
-"""The application of Torpor's own databases. Only operators reach it."""
+"""The application to which Torpor's own databases belong. Only operators can access it."""
 ALL_OTHERS: Final = "*"
-"""A key of :attr:`MigrationSet.slow` if the slow databases are too many to list."""
+"""The key that is added to :attr:`MigrationSet.slow` if the slow databases are too many to list.
+All databases of the set then count as slow."""
 
 
 class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     match: str
-    """The names of its databases. ``*`` stands for any characters."""
+    """The pattern for the names of the set's databases, in which ``*`` stands for any
+    characters."""
     plan: Plan = Plan()
     previous: int = 0
-    """The schema that was released before the last rollout. An undo goes back to this."""
+    """The number of the last migration that was released before the latest rollout. Undoing the
+    push goes back to this number."""
     state: RolloutState = "done"
     wave: Wave = ""
     released: bool = False
-    """The last rollout was done once, so programs may depend on its schema."""
+    """Whether the latest rollout has completed at least once, so that programs may depend on its
+    schema."""
     eager: bool = False
+    """Whether the rollout also wakes and migrates all hibernating databases."""
     force: bool = False
     """If this is set, failures do not pause a rollout, and later writes do not prevent an undo."""
     withdrawn: tuple[Migration, ...] = ()
-    """The migrations that an undo has removed."""
+    """The migrations that were removed from ``plan`` when the last push was undone."""
     failures: dict[str, Fault] = {}
     """The failures of the rollout, by the name of their database."""
     slow: Annotated[dict[str, int], Since(5)] = {}
-    """The databases whose migration takes too long for a client to wait, by name. Each has the
-    bytes of its change set, as the rehearsal has predicted them."""
+    """The databases whose migration would take too long for a client to wait. Each name is mapped
+    to the bytes that its migration will change, as the rehearsal has predicted them."""
     final: Annotated[dict[str, tuple[str, int]], Since(5)] = {}
-    """Those of the ``failures`` after which only a rollout tries again, and no client's statement.
-    Each has its database's incarnation, and the generation of its last restore. So a new or
-    restored database of the same name is migrated as usual."""
+    """The names in ``failures`` whose migration only a rollout retries, and not a client's
+    statement. Each is mapped to its database's incarnation and the generation of its last restore,
+    so that a new or restored database of the same name is migrated as usual."""
 
     def needs_rollout(self, name: str) -> bool:
         """Return whether a rollout has to migrate this database even if it hibernates, because it
@@ -54,17 +59,20 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def allowed(self) -> int:
-        """The highest migration that may be applied now."""
+        """The number of the last migration that may be applied now. While the rollout is paused,
+        that excludes the migrations of the latest push."""
         return self.previous if self.state == "paused" else self.plan.last
 
     @property
     def target(self) -> int:
-        """The migration that a database has to reach before its next statement."""
+        """The number of the migration to which a database must be brought before its next statement
+        runs."""
         return self.allowed if self.released or self.wave == "rest" else self.previous
 
 
 def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
-    """Return the set of a database, among those of its application. No two of them overlap."""
+    """Return the migration set whose pattern matches the database ``name``, or None. ``sets`` are
+    those of the database's application, whose patterns never overlap."""
     return next(
         (migration_set for migration_set in sets if fnmatchcase(name, migration_set.match)), None
     )

@@ -22,20 +22,23 @@ MIGRATE_ENDPOINT: Final = "migrate"
 
 
 class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
-    """Turns the enforcement of foreign keys on or off for a database. The result is None."""
+    """A request to turn the enforcement of foreign keys on or off for a database. Its result is
+    None."""
 
     database: str
     enabled: bool
 
 
 class Ping(Struct, frozen=True, array_like=True, tag=True):
-    """Checks that the database has a leader which responds. The result is None."""
+    """A request that checks that the database has a leader which responds. Its result is None."""
 
     database: str
 
 
 class Migrate(Struct, frozen=True, array_like=True, tag=True):
-    """Applies the migrations through ``number``, as far as the writer's copy of the set allows."""
+    """A request to apply a database's migrations up to ``number``. It stops earlier if the
+    migration set, as the worker with the write lock knows it, does not allow them all yet. The
+    result is :class:`Migrated`."""
 
     database: str
     number: int
@@ -57,8 +60,9 @@ class Export(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Revert(Struct, frozen=True, array_like=True, tag=True):
-    """Undoes a request; see :class:`runtime.gateway.api.bodies.Revert`. ``key`` is the idempotency
-    key, if any. The result is :class:`Reverted`."""
+    """A request to undo one earlier write and keep all later ones; see
+    :class:`runtime.gateway.api.bodies.Revert`. ``key`` is the idempotency key, if any. The result
+    is :class:`Reverted`."""
 
     database: str
     position: str
@@ -69,7 +73,8 @@ class Revert(Struct, frozen=True, array_like=True, tag=True):
 
 
 class RevertProgress(Struct, frozen=True, array_like=True, tag=True):
-    """The result is a text that says what the database's revert is doing, or is empty."""
+    """A request for the progress of a database's running revert. The result is a text for people,
+    which is empty if there is nothing to report."""
 
     database: str
 
@@ -78,8 +83,9 @@ Work = Request | SetForeignKeys | Ping | ExpireKeys | Migrate | Export | Revert 
 
 
 class Forwarded(Struct, array_like=True):
-    """Work with the fields of its :class:`Call` and :class:`Caller` that the receiver needs. The
-    first gateway has checked the credential, and charged its rate."""
+    """The message with which a worker forwards a request: the ``work``, and those fields of its
+    :class:`Call` and :class:`Caller` that the receiver needs. The first gateway has already checked
+    the key or token, and applied the rate limits."""
 
     work: Work
     app: str
@@ -103,12 +109,14 @@ class Forwarded(Struct, array_like=True):
     schema: int
     schema_digest: str
     extendable: Annotated[bool, Since(5)] = False
-    """An older gateway ignores this, and keeps to the first deadline. It never sets it, and so gets
-    no frames that report progress."""
+    """Whether progress restarts the call's timeout (:attr:`Call.extendable`). A gateway of an older
+    release ignores this field, and keeps the original deadline. It never sets the field either, and
+    so is sent no reports of progress."""
 
 
 class Problem(Struct, array_like=True):
-    """The fields of an :class:`~runtime.common.requests.problems.ApiError`."""
+    """The error response to a forwarded request, with the fields of an
+    :class:`~runtime.common.requests.problems.ApiError`."""
 
     type: str
     detail: str
@@ -133,8 +141,8 @@ RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
 
 
 def pack(call: Call, work: Work, now: float) -> bytes:
-    """Encode a call and its work as a message. ``now`` is the loop time, which turns the deadline
-    into the number of seconds that are left."""
+    """Encode a call and its work as a message for another worker. ``now`` is the time on the event
+    loop's clock, with which the deadline is converted to the number of seconds that are left."""
     caller = call.caller
     return encode(
         Forwarded(
@@ -165,7 +173,8 @@ def pack(call: Call, work: Work, now: float) -> bytes:
 
 
 def unpack(message: bytes, now: float, ticket: Ticket) -> tuple[Call, Work]:
-    """The reverse of :func:`pack`. Raises ``msgspec.DecodeError``."""
+    """Decode a message from :func:`pack` into the call and its work. The call's deadline counts
+    from ``now``, on this event loop's clock. Raises ``msgspec.DecodeError``."""
     sent = _decode_forwarded(message)
     if isinstance(sent.work, Request):
         sent.work.unpack()

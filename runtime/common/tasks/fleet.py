@@ -1,4 +1,5 @@
-"""The messages between a node and :mod:`runtime.sandbox.query`."""
+"""The messages between a node and the sandbox that runs one query on many databases
+(:mod:`runtime.sandbox.query`)."""
 
 from __future__ import annotations
 
@@ -11,17 +12,18 @@ from runtime.common.tasks.scans import Finding, Program
 
 
 class Query(Struct):
-    """A SELECT, to run after the migrations of ``plan`` up to the number ``schema``. ``args`` have
-    the form that they have in the HTTP API."""
+    """A SELECT to run on each database. If a database lacks migrations of ``plan`` up to the number
+    ``schema``, the sandbox applies them first, and discards them afterwards. ``args`` are encoded
+    as in the HTTP API."""
 
     sql: str
     args: list[Any] | dict[str, Any]
     plan: Plan
     schema: int
     seconds: float
-    """How long one database may take."""
+    """The time limit for the query on one database."""
     result_bytes: int
-    """The largest result of one database, as JSON."""
+    """The size limit for the result of one database, as JSON."""
     big_integers_as_text: bool = False
 
     @property
@@ -35,7 +37,7 @@ class QueryFinding(Finding):
     result: bytes = b""
     """The JSON object with the ``columns``, ``types``, ``collations`` and ``rows``."""
     too_large: bool = False
-    """The query has failed because its result exceeds :attr:`Query.result_bytes`."""
+    """Whether the query has failed because its result exceeds :attr:`Query.result_bytes`."""
 
 
 QUERY: Final = Program(

@@ -1,4 +1,5 @@
-"""What a feature gives to a scan, and what it gets back."""
+"""The types with which a feature defines a *scan*, which runs one task on many databases in
+sandboxes without changing them, and the types of a scan's results."""
 
 from __future__ import annotations
 
@@ -9,33 +10,38 @@ from attrs import define, frozen
 from msgspec import Struct
 
 RESULT_BYTES: Final = 512 << 10
-"""The most bytes of data in one finding, unless its program has another limit."""
+"""The default limit on the size of a scan's result for one database; see
+:attr:`Program.result_bytes`."""
 
 
 class Task(Protocol):
-    """What to find out about each database. It is a struct, which is sent to each sandbox."""
+    """Describes what a scan is to do with each database. It must be a msgspec struct, because it is
+    sent to each sandbox."""
 
     @property
     def seconds(self) -> float:
-        """How long one database may take."""
+        """The time limit for the task on one database."""
         ...
 
     @property
     def runs(self) -> bool:
-        """Whether the task runs a tenant's SQL. If not, it is quick, and its finding about a
-        hibernating database is remembered."""
+        """Whether the task runs a tenant's SQL. A task that does not is quick, and its result for a
+        hibernating database is cached."""
         ...
 
 
 class Finding(Struct):
-    """The result of a task for one database. A feature adds fields, which all have defaults."""
+    """The result of a scan's task for one database. Each feature subclasses this, and adds fields
+    that must all have defaults."""
 
     database: str = ""
-    """Its name within its application."""
+    """The name of the database, without that of its application."""
     readable: bool = False
-    """The database could be read, so no other member needs to try, even after an ``error``."""
+    """Whether the database could be read. If so, the scan does not try another node's replica, even
+    if the task has ended with an ``error``."""
     error: str = ""
-    """Why it could not be read, or why the task has failed on it."""
+    """Why the database could not be read, or why the task has failed on it. It is empty after a
+    success."""
 
 
 T = TypeVar("T", bound=Task)
@@ -44,19 +50,20 @@ F = TypeVar("F", bound=Finding)
 
 @frozen(kw_only=True)
 class Program(Generic[T, F]):
-    """One kind of scan."""
+    """Declares one kind of scan: the code that its sandboxes run, and the types of its task and its
+    results."""
 
     name: str
-    """The kind of its requests between nodes."""
+    """The name that identifies this kind of scan in requests between nodes."""
     module: str
-    """What its sandboxes run; see :mod:`runtime.sandbox.scan`."""
+    """The Python module that the scan's sandboxes run; see :mod:`runtime.sandbox.scan`."""
     task: type[T]
     finding: type[F]
     wakes: bool
-    """If all members of a database have stopped uncleanly, no file is known to be current. This
-    says whether the scan then wakes the database, or fails for it."""
+    """Whether the scan wakes a database whose replicas have all stopped uncleanly, so that no file
+    is known to be current. Otherwise the scan reports an error for that database."""
     result_bytes: Callable[[T], int] = lambda _task: RESULT_BYTES
-    """Returns the most bytes of data in one finding of a task."""
+    """A function that returns, for a given task, the size limit of the result for one database."""
 
 
 @define
@@ -64,8 +71,9 @@ class Report(Generic[F]):
     """The result of a scan."""
 
     databases: list[F]
-    """One for each database that still exists, in the order of their names."""
+    """One result for each scanned database that still exists, ordered by name."""
     on_empty: str = ""
-    """The error of the task on a new database, if any."""
+    """The error with which the task fails on a new, empty database. It is empty if there is
+    none."""
     seconds: float = 0.0
     """How long the whole scan took."""

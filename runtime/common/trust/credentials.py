@@ -23,25 +23,29 @@ class Issuer:
     application_claim: str
     """The claim that names the token's application."""
     scope_claim: str
-    """The claim that names its scope."""
+    """The claim that names the token's scope."""
     database_claim: str = "database"
-    """The claim that limits it to some databases."""
+    """The claim with the name or pattern of the databases that the token may access."""
     require_database_claim: bool = False
-    """Whether a token without that claim is rejected. Otherwise it opens all databases."""
+    """Whether a token without ``database_claim`` is rejected. Otherwise such a token may access all
+    databases of its application."""
 
 
 @frozen
 class TokenKey:
-    """Signs and verifies the tokens that the cluster issues itself."""
+    """A key that signs and verifies the tokens that the cluster issues itself."""
 
     secret: str
-    """The id of the secret from which it is derived, which tokens carry. Empty for the first."""
+    """The id of the cluster secret from which this key is derived. Tokens carry that id in their
+    header. It is empty for the cluster's first key."""
     key: bytes = field(repr=False)
     until: int = 0
-    """Unix seconds at which its tokens end; 0 while it is current."""
+    """When the tokens that this key has signed expire, in Unix seconds. It is 0 while this is the
+    current key."""
 
     def ending(self, until: int) -> TokenKey:
-        """This key, with tokens that end no later than ``until``. 0 changes nothing."""
+        """Return a copy of this key whose tokens expire no later than ``until``, in Unix seconds.
+        If ``until`` is 0, the expiry stays as it is."""
         return evolve(self, until=min(filter(None, (self.until, until)), default=0))
 
 
@@ -55,11 +59,13 @@ class Credentials:
     """The id of the cluster that made the CA, which is part of the CA's name."""
     ca_key: bytes = field(repr=False)
     token_keys: tuple[TokenKey, ...] = field(converter=_current_last)
-    """The last one signs new tokens."""
+    """The keys that verify the cluster's tokens. The last one is current, and also signs new
+    tokens."""
 
     def join(self, other: Credentials) -> Credentials:
-        """Merge two views of one cluster's credentials. The earliest end of a key counts, so a node
-        that has missed a rotation brings no token back."""
+        """Return the merge of these credentials with another copy from the same cluster. For each
+        token key the earlier expiry wins, so a node that has missed a rotation cannot make expired
+        tokens valid again."""
         keys: dict[str, TokenKey] = {}
         for key in (*self.token_keys, *other.token_keys):
             keys[key.secret] = keys.get(key.secret, key).ending(key.until)

@@ -18,7 +18,8 @@ from protocol.wire.records import ApiKey, Scope
 
 _KEY: Final = re.compile(r"torpor_([0-9a-f]{8})_[A-Za-z0-9_-]{22,128}")
 _INDEXED: Final = 4
-"""How many bytes of a digest are used to find a key."""
+"""How many leading bytes of a key's SHA-256 are used to look it up. The whole digest is then
+compared in constant time."""
 
 
 def new_key() -> tuple[str, str]:
@@ -37,14 +38,16 @@ def digest_of(key: str) -> str:
 
 
 def id_of(text: str) -> str | None:
-    """The id in a text that has the format of a key, even of an unknown one; otherwise None."""
+    """Return the id within ``text`` if that has the format of an API key, and otherwise None. The
+    key need not exist."""
     match = _KEY.fullmatch(text)
     return match[1] if match else None
 
 
 def local_key(digest: str, app: str, scope: Scope) -> ApiKey:
-    """Return a key that only this node accepts, from its SHA-256 in hex. Its id is zeros, because
-    the node does not know its text. A gateway takes the id from the text that a caller presents."""
+    """Return the entry for an API key that only this node accepts, given the key's SHA-256 in hex.
+    The entry's id is zeros, because the node does not know the key's text. A gateway takes the real
+    id from the text that a caller presents."""
     return ApiKey("00000000", bytes.fromhex(digest), app, scope, expires=0, name="", store="")
 
 
@@ -75,8 +78,8 @@ class KeyRing:
         The first bytes of the digest find the candidates. The rest is compared in constant time, so
         that the time of an error reveals nothing about a stored digest."""
         digest = hashlib.sha256(text.encode("ascii", "replace")).digest()
-        found: ApiKey | None = None
+        match: ApiKey | None = None
         for stored, key in self._found_by.get(digest[:_INDEXED], {}).items():
             if hmac.compare_digest(stored, digest):
-                found = key
-        return found
+                match = key
+        return match

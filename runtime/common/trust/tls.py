@@ -11,9 +11,10 @@ import ssl
 
 
 def fingerprint_of(connection: ssl.SSLObject | None) -> bytes:
-    """The SHA-256 of the other side's certificate; empty when it showed none."""
-    shown = connection.getpeercert(binary_form=True) if connection is not None else None
-    return hashlib.sha256(shown).digest() if shown else b""
+    """Return the SHA-256 of the certificate that the other side of the connection has presented, or
+    empty bytes if it has presented none."""
+    certificate = connection.getpeercert(binary_form=True) if connection is not None else None
+    return hashlib.sha256(certificate).digest() if certificate else b""
 
 
 def client(file: str, authority: str) -> ssl.SSLContext:

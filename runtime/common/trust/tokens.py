@@ -35,10 +35,10 @@ if TYPE_CHECKING:
 
 LEAST_SECRET: Final = 32
 """The shortest secret for HS256, in bytes (RFC 7518, 3.2)."""
-_LONGEST: Final = 8_192
+_MAX_TOKEN_CHARACTERS: Final = 8_192
 BY_TOKEN: Final = "jwt"
-"""Used in place of a key's id: an application's tokens with the same database claim have the
-limits of one key."""
+"""The value of ``Caller.key_id`` for a caller that has a token, and not an API key. For rate
+limits, all tokens of an application with the same database claim count as one key."""
 
 
 DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
@@ -48,11 +48,13 @@ _OWN_CLAIMS: Final = ["aud", "database_id", "generation"]
 
 
 class BadKey(ValueError):
-    """A key file that does not fit its algorithm. The text is one line that says why."""
+    """Raised if the key file of a token issuer does not fit the issuer's algorithm. The message is
+    one line that says why."""
 
 
 class UnknownSecret(Exception):
-    """The token names a cluster secret that this node does not have, or not yet."""
+    """Raised if a token names a cluster secret that this node does not have, or does not have
+    yet."""
 
 
 def unauthorized(detail: str) -> ApiError:
@@ -65,7 +67,8 @@ def is_token(text: str) -> bool:
 
 
 def signing_key(secret: bytes) -> bytes:
-    """The key of the cluster's own tokens. It reveals nothing of the cluster's ``secret``."""
+    """Derive from the cluster's ``secret`` the key that signs the cluster's own tokens. The secret
+    cannot be computed from that key."""
     return hmac.digest(secret, b"torpor tokens 1", "sha256")
 
 
@@ -94,15 +97,16 @@ def verification_key(algorithm: str, data: bytes) -> Any:
 
 @frozen
 class Verified:
-    """A token whose signature and times are valid. ``expires``: Unix seconds."""
+    """A token whose signature is valid, and that has not expired. ``expires`` is in Unix seconds,
+    or infinity."""
 
     caller: Caller
     expires: float
     generation: int = 0
-    """The token generation in which the token was issued. It applies only if ``caller.incarnation``
-    is set."""
+    """For a token that the cluster has issued, the value of its database's revocation counter at
+    that time. Only such a token has ``caller.incarnation`` set."""
     secret: str = ""
-    """The id of the cluster secret that has signed it, under the same condition."""
+    """For a token that the cluster has issued, the id of the cluster secret that signed it."""
 
 
 class Tokens:
@@ -125,7 +129,7 @@ class Tokens:
         self._wall = wall
 
     def use(self, keys: tuple[TokenKey, ...]) -> None:
-        """Replace the cluster's own keys."""
+        """Replace the keys with which the cluster's own tokens are signed and verified."""
         self._keys = keys
 
     def issue(
@@ -137,7 +141,8 @@ class Tokens:
         lifetime_s: float | None,
         row_limit: int = 0,
     ) -> tuple[str, int | None]:
-        """Sign a token for one database. Returns it, and its expiry in Unix seconds, or None."""
+        """Sign a token for one database. Return the token, and its expiry in Unix seconds, which is
+        None if it never expires."""
         import jwt
 
         now = self._wall()
@@ -145,7 +150,8 @@ class Tokens:
         claims = {
             "aud": _AUDIENCE,
             "iat": int(now),
-            "jti": secrets.token_urlsafe(9),  # two equal tokens would reach each other's sessions
+            # Make each token unique, or the holders of equal ones could use each other's sessions.
+            "jti": secrets.token_urlsafe(9),
             "app": app,
             "scope": scope,
             "database": name,
@@ -161,8 +167,8 @@ class Tokens:
     def verified(self, token: str) -> Verified:
         """Verify a token's signature and times, and return its caller. Revocation is not checked
         here. Raises :class:`ApiError` and :class:`UnknownSecret`."""
-        if len(token) > _LONGEST:
-            raise unauthorized(f"the token is longer than {_LONGEST} characters")
+        if len(token) > _MAX_TOKEN_CHARACTERS:
+            raise unauthorized(f"the token is longer than {_MAX_TOKEN_CHARACTERS} characters")
         import jwt
 
         try:
@@ -181,10 +187,8 @@ class Tokens:
         if not candidates:
             raise unauthorized("the token's algorithm is not listed in security.jwt")
         problem: ApiError | None = None
-        for (
-            issuer,
-            key,
-        ) in candidates:  # several while a key is being replaced, or for several audiences
+        # There are several candidates while a key is being replaced, or for several audiences.
+        for issuer, key in candidates:
             try:
                 claims = jwt.decode(
                     token,
@@ -212,7 +216,8 @@ class Tokens:
         raise problem
 
     def check_secret(self, secret: str) -> None:
-        """Raise :class:`ApiError` if the tokens of the cluster secret with this id have ended."""
+        """Raise :class:`ApiError` if a rotation has made the tokens expire that were signed under
+        the cluster secret whose id is ``secret``."""
         for key in self._keys:
             if key.secret == secret and key.until and self._wall() >= key.until:
                 raise unauthorized(
@@ -220,7 +225,8 @@ class Tokens:
                 )
 
     def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> Verified:
-        """Read the application and scope from a token with a valid signature."""
+        """Validate the claims of a token whose signature has been verified, and return the caller
+        that they describe. Raises :class:`ApiError`."""
         expires = _time(claims, "exp") if "exp" in claims else math.inf
         if self._wall() >= expires:
             raise unauthorized("the token has expired")
@@ -234,12 +240,12 @@ class Tokens:
                 f"the token's claim {issuer.application_claim!r} names no application"
             ) from None
         scope = claims.get(issuer.scope_claim)
-        named = [
+        scopes = [
             known_scope
             for known_scope in SCOPES
             if isinstance(scope, str) and known_scope in scope.split()
         ]
-        if not named:
+        if not scopes:
             raise unauthorized(
                 f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"
             )
@@ -260,11 +266,11 @@ class Tokens:
         row_limit = claims.get("row_limit", 0)
         if type(row_limit) is not int or not 0 <= row_limit < 2**31:
             raise unauthorized("the token's claim 'row_limit' must be a number of rows")
-        if row_limit and named[-1] == "admin":
+        if row_limit and scopes[-1] == "admin":
             raise unauthorized("a token with the claim 'row_limit' cannot have the scope admin")
         caller = Caller(
             str(app),
-            named[-1],
+            scopes[-1],
             BY_TOKEN,
             databases=databases,
             incarnation=incarnation,

@@ -63,12 +63,13 @@ from runtime.gateway.log import Log
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")
-_NAMED: Final = re.compile(rb'(?:"database": ?"|\bdatabase=)([a-z0-9_-]{1,64})').search
-"""Guesses the database from a query string or from the beginning of a body."""
+_guess_database: Final = re.compile(rb'(?:"database": ?"|\bdatabase=)([a-z0-9_-]{1,64})').search
+"""Searches a query string or the beginning of a body for a database name. The match is only a
+guess, which decides to whom the request is charged until its body has been decoded."""
 _GUESSED_BYTES: Final = 256
-_MANAGING: Final = (operations.PREFIX, platform.PREFIX, public_path("revoke-tokens"))
-"""The prefixes of the paths of administrative requests."""
-_POLLS: Final = frozenset(
+_ADMIN_PREFIXES: Final = (operations.PREFIX, platform.PREFIX, public_path("revoke-tokens"))
+"""The path prefixes of administrative requests."""
+_LONG_POLL_PATHS: Final = frozenset(
     public_path(operation.path if operation.access == "database" else f"admin/{operation.path}")
     for operation in OPERATIONS.values()
     if operation.waits
@@ -76,6 +77,9 @@ _POLLS: Final = frozenset(
 
 
 class Gateway:
+    """Serves all requests of one worker: those of clients, those that other gateways forward, and
+    those that the worker's own node submits."""
+
     def __init__(
         self,
         config: WorkerConfig,
@@ -109,7 +113,7 @@ class Gateway:
             bounds,
             gives=bodies.Health,
             problems=("stopping",),
-            summary="Whether this worker serves",
+            summary="Check whether this gateway worker is serving",
         )
         unready = ("stopping", "unavailable")
         readyz = Endpoint(
@@ -120,21 +124,23 @@ class Gateway:
             bounds,
             gives=bodies.Health,
             problems=unready,
-            summary="Whether requests should be sent to it",
+            summary="Check whether a load balancer should send requests to this node",
         )
         imports = Shares("imports", 4 * config.transfers, metrics.over_share, config.transfers)
         public = endpoints_of(sql, TokenEndpoints(config, sql.queues, callers), imports)
         pages = [healthz, readyz, *Description((*public, healthz, readyz)).pages(bounds)]
-        self._open = {page.path: _router([page], str) for page in pages} | console.pages()
+        self._keyless_handlers = {
+            page.path: _router([page], str) for page in pages
+        } | console.pages()
         by_path = {endpoint.path: endpoint for endpoint in public}
         self._submittable = by_path | {
-            path: Endpoint(path, (), "admin", self._own_work, bounds)
+            path: Endpoint(path, (), "admin", self._run_maintenance, bounds)
             for path in (MIGRATE_ENDPOINT, EXPIRE_KEYS)
         }
         self._submittable[PROBE] = Endpoint(PROBE, (), "admin", self._probe, bounds)
         self._platform = platform.Platform(config, callers, sql.queues, by_path)
-        self._keyed = _router(public, public_path)
-        self._at = {
+        self._fallback_router = _router(public, public_path)
+        self._handlers_by_route = {
             (method, public_path(endpoint.path)): endpoint.answer
             for endpoint in public
             for method in endpoint.methods
@@ -159,11 +165,12 @@ class Gateway:
         }
         self._hrana = hrana.Http(runs, callers, upload, dump, copies)
         self.sockets = Sockets(runs, callers, self.serve, self.auditor, admission)
-        self._paths = {*self._open, *hrana.PATHS}
-        self._paths |= {path for _, path in self._at}
+        self._paths = {*self._keyless_handlers, *hrana.PATHS}
+        self._paths |= {path for _, path in self._handlers_by_route}
 
     def client(self, exchange: Exchange) -> Awaitable[None]:
-        """Answer a request at the listener for clients."""
+        """Answer a client's HTTP request. Its path selects the dialect: libSQL's Hrana, Turso's
+        Platform API, or Torpor's own API."""
         path = exchange.path
         if path not in self._paths or path in hrana.PATHS or path == "/":
             if hrana.serves(exchange.method, path):
@@ -175,7 +182,8 @@ class Gateway:
     async def serve(
         self, request: ClientRequest, identify: Identify[Any], send_error: SendError[Any]
     ) -> None:
-        """Find the caller, answer the request, and report any failure."""
+        """Authenticate, admit, answer and log one request. ``identify`` returns its caller and its
+        handler, and ``send_error`` sends any failure in the client's dialect."""
         began = clock.monotonic()
         scheduler = self._scheduler
         admission = self._admission
@@ -184,9 +192,11 @@ class Gateway:
         problem: ApiError | None = None
         try:
             try:
-                if not request.path.isprintable():  # a route would also match with a line's end
+                if not request.path.isprintable():
+                    # A route's regular expression would also match its path with a trailing
+                    # newline.
                     raise ApiError("not-found", "there is nothing at this path: see /docs")
-                if not self._gates.serving and request.path not in self._open:
+                if not self._gates.serving and request.path not in self._keyless_handlers:
                     raise ApiError("stopping", LOST_NODE)
                 caller, handler = await identify(request)
                 request.caller = caller
@@ -194,7 +204,8 @@ class Gateway:
             finally:
                 if (admitted := scheduler.admit(ticket.tenant, ticket.essential)) is not None:
                     await admitted
-            # Requests without a key hold nothing here, because their connections are shed anyway.
+            # Requests without a key take no place in the pool of requests. A full listener closes
+            # their connections first anyway.
             if caller.app != ANONYMOUS:
                 admission.enter(ticket)
             try:
@@ -216,7 +227,8 @@ class Gateway:
             # cycles of many rejections would stop an overloaded worker for tens of milliseconds at
             # a time.
             problem = raised.with_traceback(None)
-        except HTTPException as error:  # from Starlette: the path exists, but not with this method
+        except HTTPException as error:
+            # Starlette raises this if the path exists, but does not accept this method.
             allowed = (error.headers or {}).get("Allow", "")
             problem = ApiError(
                 "method-not-allowed",
@@ -224,7 +236,7 @@ class Gateway:
                 headers=(("allow", allowed),),
             )
         except Exception as error:  # noqa: BLE001 (the last resort of a server)
-            problem = self._bug(request.id, request.call, error)
+            problem = self._internal_error(request.id, request.call, error)
         call = request.call
         if call is not None and (call.changes or call.accesses):
             self.auditor.ended(call, problem)
@@ -238,7 +250,7 @@ class Gateway:
         status, problem_type = (200, "") if problem is None else (problem.status, problem.type)
         took = clock.monotonic() - began
         self._log.access(request.id, request.method, path, caller.app, status, took, problem_type)
-        if path not in self._open:
+        if path not in self._keyless_handlers:
             if ticket.problem and problem is None:
                 problem_type = ticket.problem
                 status = status_and_title(problem_type)[0]
@@ -248,15 +260,22 @@ class Gateway:
                 self._metrics.count_call(call)
 
     def _classify(self, request: ClientRequest) -> None:
-        """Fill in the ticket of a request whose caller is known."""
+        """Record in an authenticated request's ticket which database it is charged to, whether it
+        has priority, and whether it is a long poll."""
         caller = request.caller
         ticket = request.ticket
         name = request.caller.databases
         ticket.essential = request.in_transaction
-        ticket.waits = request.path in _POLLS
+        ticket.waits = request.path in _LONG_POLL_PATHS
         if name != "*":
-            pass  # A tenant's token is charged to its own pattern, whatever its request names.
-        elif caller.scope == "admin" and request.path.startswith(_MANAGING) and not ticket.waits:
+            # A credential that opens only some databases is charged to its own pattern of names,
+            # whichever database the request names.
+            pass
+        elif (
+            caller.scope == "admin"
+            and request.path.startswith(_ADMIN_PREFIXES)
+            and not ticket.waits
+        ):
             name = MANAGEMENT
             ticket.essential = True
         else:
@@ -265,7 +284,8 @@ class Gateway:
         ticket.tenant = caller.app, name
 
     async def forwarded(self, call: Call, work: Work) -> object:
-        """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
+        """Run a call that another gateway or worker has forwarded here, and return its result.
+        Raises :class:`ApiError`."""
         began = clock.monotonic()
         app = call.caller.app
         ticket = call.ticket
@@ -290,7 +310,9 @@ class Gateway:
                 self._admission.leave(ticket)
         except Exception as error:  # noqa: BLE001 (as for a client)
             problem = (
-                error if isinstance(error, ApiError) else self._bug(call.request_id, call, error)
+                error
+                if isinstance(error, ApiError)
+                else self._internal_error(call.request_id, call, error)
             )
             status = problem.status
             problem_type = problem.type
@@ -301,7 +323,9 @@ class Gateway:
             self._log.access(call.request_id, "FORWARDED", kind, app, status, took, problem_type)
 
     async def submitted(self, frame: Submit) -> Submitted:
-        """Answer a request of the node itself. It is retried as one with an idempotency key."""
+        """Run a request that this worker's own node has submitted, and return the response frame.
+        If the endpoint takes an idempotency key, the request's id serves as that key, so that a
+        write can be retried safely."""
         if not frame.endpoint:
             return Submitted(self._worker, frame.number)
         request_id = new_request_id()
@@ -322,31 +346,37 @@ class Gateway:
         try:
             return Submitted(self._worker, frame.number, await run(call))
         except Exception as error:  # noqa: BLE001 (as for a client)
-            problem = error if isinstance(error, ApiError) else self._bug(request_id, call, error)
+            problem = (
+                error
+                if isinstance(error, ApiError)
+                else self._internal_error(request_id, call, error)
+            )
             return Submitted(
                 self._worker, frame.number, b"", problem.type, problem.detail, problem.limit
             )
 
     def _shown_path(self, path: str) -> str:
-        """Return the path for logs and metrics. What a client has chosen is left out, because it
-        may contain a key."""
+        """Return the path as logs and metrics show it. Any part that is not one of the gateway's
+        own paths is left out, because a client may have put a key there."""
         if path in self._paths:
             return path
         return f"{platform.PREFIX}*" if path.startswith(platform.PREFIX) else ""
 
-    async def _own_work(self, call: Call) -> bytes:
-        wanted = msgspec.json.decode(call.body, type=Migrate | ExpireKeys)
-        return msgspec.json.encode(await self._sql.executor.serve(call, wanted))
+    async def _run_maintenance(self, call: Call) -> bytes:
+        """Migrate a database or expire its idempotency keys, as the node has requested."""
+        work = msgspec.json.decode(call.body, type=Migrate | ExpireKeys)
+        return msgspec.json.encode(await self._sql.executor.serve(call, work))
 
     async def _probe(self, call: Call) -> bytes:
+        """Check that this worker can run SQL, with a query on an empty scratch database."""
         request = Request([Statement("SELECT 1", "select")], database=PROBE)
         if (error := (await self._sql.executor.rehearse(call, request)).error) is not None:
             raise ApiError(error.type, error.detail)
         return b""
 
-    def _bug(self, request_id: str, call: Call | None, error: Exception) -> ApiError:
-        """Log an unexpected exception, and return what its client gets. A write may have happened
-        before it."""
+    def _internal_error(self, request_id: str, call: Call | None, error: Exception) -> ApiError:
+        """Log an unexpected exception, and return the error for the client. If the call writes, the
+        error says that the write may have been committed."""
         self._log.failed(request_id, error)
         writes = call is not None and call.writes
         return ApiError(
@@ -357,7 +387,7 @@ class Gateway:
         )
 
     async def _identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
-        if (handler := self._open.get(exchange.path)) is not None:
+        if (handler := self._keyless_handlers.get(exchange.path)) is not None:
             return _ANONYMOUS_CALLER, handler
         # Check the key before the path, so that nobody without a key can find out which paths
         # exist.
@@ -367,9 +397,11 @@ class Gateway:
         exchange.node = self._peer
         if exchange.path == _SESSION:
             exchange.in_transaction = exchange.more_body or continues(exchange.body) is not None
-        if named := _NAMED(exchange.query or exchange.body, 0, _GUESSED_BYTES):
+        if named := _guess_database(exchange.query or exchange.body, 0, _GUESSED_BYTES):
             exchange.database = named[1].decode()
-        return caller, self._at.get((exchange.method, exchange.path), self._keyed)
+        return caller, self._handlers_by_route.get(
+            (exchange.method, exchange.path), self._fallback_router
+        )
 
     def _require_lease(self) -> None:
         """Reject a request if this worker has no lease from its node. The gates are not enough,
@@ -393,24 +425,24 @@ class Gateway:
         if self._gates.stopping:
             raise ApiError("stopping", "this gateway or its node is stopping: use another node")
         if not await self._callers.complete():
-            waits = "a majority of its cluster"
             raise ApiError(
                 "unavailable",
-                f"this node is still syncing with {waits}: see `torpor status` and its log",
+                "this node is still syncing with a majority of its cluster: see `torpor status` "
+                "and its log",
             )
 
 
-def _router(endpoints: Iterable[Endpoint], at: Callable[[str], str]) -> Handler:
-    """Return a handler that routes to these endpoints through Starlette. ``at`` maps an endpoint's
-    name to its path."""
+def _router(endpoints: Iterable[Endpoint], path_of: Callable[[str], str]) -> Handler:
+    """Return a handler that routes to these endpoints through Starlette. ``path_of`` maps an
+    endpoint's ``path`` attribute to its full URL path."""
     routes = [
-        Route(at(endpoint.path), asgi.Mounted(endpoint.answer), methods=[*endpoint.methods])
+        Route(path_of(endpoint.path), asgi.Mounted(endpoint.answer), methods=[*endpoint.methods])
         for endpoint in endpoints
     ]
-    return asgi.mount(Router(routes, redirect_slashes=False, default=_nothing))
+    return asgi.mount(Router(routes, redirect_slashes=False, default=_not_found))
 
 
-async def _nothing(*_: object) -> None:
+async def _not_found(*_: object) -> None:
     raise ApiError("not-found", "there is nothing at this path: see /docs")
 
 

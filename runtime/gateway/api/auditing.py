@@ -25,40 +25,45 @@ from runtime.common.requests.problems import ApiError
 
 INTERVAL_S: Final = 60.0
 DETAILED: Final = 100
-_LONGEST: Final = 1_000
-"""An argument is cut off at this many characters, because a client chooses it."""
+_MAX_ARGUMENT_CHARACTERS: Final = 1_000
+"""In the audit entry of an access to data, each argument is truncated to this many characters,
+because the client chooses its length."""
 _NOBODY: Final[Who] = ("", "", "", "*")
 
 
 class Auditor:
-    """The entries of the worker with the number ``worker``."""
+    """Sends the audit log entries of one worker to its node, and merges repeated events into
+    counts. ``worker`` is that worker's number."""
 
     def __init__(self, worker: int, send: Callable[[Audited], None]) -> None:
         self._worker = worker
         self._send = send
         self._unsent = Counter[Audited]()
-        """The events of this interval, each with the number of occurrences that were not sent."""
+        """The accesses and rejections of the current interval, each with the number of its
+        occurrences that have not been sent to the node yet."""
         self._detailed = Counter[tuple[Who, str, str]]()
         """How many entries were sent in this interval, by caller, operation and outcome."""
 
     def ended(self, call: Call, problem: ApiError | None) -> None:
-        """Report the changes and accesses of a call that has ended, with ``problem`` if it has
-        failed."""
+        """Send the audit entries of a call that has ended, for the changes that it attempted and
+        the data that it accessed. ``problem`` is the call's error, or None if it has succeeded."""
         outcome = "ok"
         if problem is not None:
             outcome = "unknown" if call.failure(problem).may_have_committed else problem.type
-        common = Audited(self._worker, "", b"", call.caller.who, "", outcome, call.address)
+        template = Audited(self._worker, "", b"", call.caller.who, "", outcome, call.address)
         for operation, arguments in call.changes:
-            given = msgspec.json.encode({"app": call.app} | arguments)
+            encoded = msgspec.json.encode({"app": call.app} | arguments)
             self._send(
-                evolve(common, operation=operation, arguments=given, request_id=call.request_id)
+                evolve(template, operation=operation, arguments=encoded, request_id=call.request_id)
             )
         for access in call.accesses:
             arguments = {
-                name: value[:_LONGEST] for name, value in access.arguments.items() if value
+                name: value[:_MAX_ARGUMENT_CHARACTERS]
+                for name, value in access.arguments.items()
+                if value
             }
             event = evolve(
-                common,
+                template,
                 operation=access.operation,
                 arguments=msgspec.json.encode({"app": call.app} | arguments),
                 outcome=access.outcome or outcome,
@@ -84,7 +89,9 @@ class Auditor:
         self._count(event, "", event.arguments)
 
     def _count(self, event: Audited, request_id: str, summary: bytes) -> None:
-        """Send or count an event. ``summary`` replaces its arguments beyond :data:`DETAILED`."""
+        """Send an event if it is the first of its kind in this interval, and otherwise only count
+        it. Once its caller has had :data:`DETAILED` entries for this operation and outcome, a new
+        event is counted without its address, and with ``summary`` in place of its arguments."""
         if not self._unsent:
             asyncio.get_running_loop().call_later(INTERVAL_S, self.flush)
         kind = event.caller, event.operation, event.outcome
@@ -98,7 +105,8 @@ class Auditor:
             self._unsent[evolve(event, arguments=summary, address="")] += 1
 
     def flush(self) -> None:
-        """Send the counts, and end the interval."""
+        """Send an entry with a count for each event that has unsent occurrences, and end the
+        current interval."""
         for event, count in self._unsent.items():
             if count:
                 self._send(evolve(event, count=count))

@@ -1,4 +1,4 @@
-"""The JSON bodies of requests and answers, as types.
+"""The JSON bodies of requests and responses, as types.
 
 The same types decode the bodies and describe them in the OpenAPI document (``openapi``), which also
 shows the docstrings of the classes. A body must match its type exactly. Unknown members are
@@ -31,7 +31,8 @@ from runtime.common.requests.problems import ApiError
 from runtime.common.sql.messages import Failure, State
 
 Arguments = list[Argument] | dict[str, Argument] | None
-"""An array for ``?``, an object for ``:name``."""
+"""The arguments of a statement: an array for ``?`` parameters, or an object for ``:name``
+parameters."""
 
 Consistency = Literal["weak", "strong", "none"]
 Format = Literal["items", "rows"]
@@ -47,8 +48,9 @@ Table = Annotated[str, Meta(min_length=1, extra_json_schema={"examples": ["t"]})
 
 
 class Drop(Named, frozen=True):
-    """``id``: drop only the database with this id, from ``info``. The request may then be repeated:
-    it succeeds if that database is already dropped, and never drops a newer one of its name."""
+    """A request to drop a database. With ``id``, which ``info`` returns, only the database with
+    that id is dropped. The request may then be repeated: it succeeds if that database is already
+    dropped, and never drops a newer one of the same name."""
 
     id: (
         Annotated[str, Meta(pattern=r"^[0-9a-f]+-[0-9]+-[0-9a-f]+$", max_length=80)]
@@ -57,16 +59,17 @@ class Drop(Named, frozen=True):
 
 
 class Export(Named, frozen=True):
-    """``at``: an earlier state instead of the newest, which needs the scope admin."""
+    """A request to export a database. With ``at``, an earlier state is exported instead of the
+    newest, which needs the scope admin."""
 
     at: Point | msgspec.UnsetType = msgspec.UNSET
 
 
 class Revert(Named, frozen=True):
     """Undo the write at a ``position`` of the history, and keep all later ones. ``request``: the id
-    of one of its requests, which is needed only if several have changed rows. ``skip_conflicts``:
-    leave out the rows that later writes are in the way of, instead of failing. ``dry_run``: give
-    the same result, but change nothing."""
+    of the request to undo, which is needed only if several requests at that position have changed
+    rows. ``skip_conflicts``: skip the rows that conflict with later writes, instead of failing.
+    ``dry_run``: return the same result, but change nothing."""
 
     position: Text
     request: Text = ""
@@ -75,14 +78,15 @@ class Revert(Named, frozen=True):
 
 
 class Progress(Struct, frozen=True):
-    """What the running revert of a database is ``doing``, for people. It is empty if none runs."""
+    """``doing`` is a human-readable description of what the database's running revert is doing. It
+    is empty if no revert is running."""
 
     doing: str
 
 
 class CreateToken(Named, frozen=True):
-    """A token for one database. ``expires_in``: seconds, or a duration such as ``30d``. Without it,
-    the token is valid until it is revoked."""
+    """A request for a token that opens one database. ``expires_in``: its lifetime in seconds, or as
+    a duration such as ``30d``. Without that, the token is valid until it is revoked."""
 
     scope: Literal["read", "write"] = "write"
     expires_in: float | str | None = None
@@ -90,22 +94,24 @@ class CreateToken(Named, frozen=True):
 
 
 class Settings(Named, frozen=True):
-    """The settings of a database. One that is given is changed. ``foreign_keys``: whether they are
-    enforced, unless a pragma says otherwise."""
+    """A request to read or change the settings of a database. Only the settings that are given are
+    changed. ``foreign_keys``: whether foreign keys are enforced, unless a pragma says otherwise."""
 
     foreign_keys: bool | None = None
 
 
 class Import(Named, frozen=True):
-    """`replace`: also if the database is not empty. What it had stays in its history."""
+    """The parameters of an import. With `replace`, the file is imported even if the database is not
+    empty. Its previous contents stay in its history."""
 
     replace: bool = False
 
 
 class Imported(Struct, frozen=True, omit_defaults=True):
-    """`checked`: the checks that have run. `warnings`: what does not work in the imported database.
-    `notes`: what was changed or left out, and rows that violate a constraint. `undo`: if the
-    database existed, the position to which a restore undoes the import."""
+    """The result of an import. `checked`: the checks that have run. `warnings`: what does not work
+    in the imported database. `notes`: what was changed or left out, and rows that violate a
+    constraint. `undo`: if the database existed, the position to restore in order to undo the
+    import."""
 
     success: bool
     checked: list[str]
@@ -126,9 +132,10 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
         Meta(
             extra_json_schema={
                 "description": (
-                    "What happens if the database sleeps. false: it answers and sleeps on. true: "
-                    "it is woken first. By default it answers, and is woken if it is read often. "
-                    "never: as false, but if it has to wake to answer, the query fails instead."
+                    "What happens if the database is hibernating. false: it is read without a "
+                    "wake if possible. true: it is woken first. By default it is read without a "
+                    "wake, but is woken if it is read often. never: like false, but the query "
+                    "fails if it would need a wake."
                 )
             }
         ),
@@ -139,7 +146,8 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Sql(Query, frozen=True):
-    """Any statement. ``consistency``, ``wake`` and ``at`` are for one that reads."""
+    """A request to run any statement. ``consistency``, ``wake`` and ``at`` apply only to a
+    statement that reads."""
 
     dry_run: DryRun = False
 
@@ -172,11 +180,14 @@ class Transaction(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: DryRun = False
 
 
-Token = Annotated[str, Meta(extra_json_schema={"description": "What the first step has answered."})]
+Token = Annotated[
+    str, Meta(extra_json_schema={"description": "The session token from the previous response."})
+]
 
 
 class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
-    """Statements of an SQLite connection. ``state`` and ``session``: from the previous response.
+    """One request (a *step*) of a session, which behaves as an SQLite connection. ``state`` and
+    ``session``: copy these from the previous response.
     ``n``: the number of the step, which makes it safe to repeat. ``fetch``: the last query returns
     at most this many rows, and a step without queries returns the next ones. ``close``: end the
     session after the queries, and roll back an open transaction. ``implicit``: a driver began the
@@ -198,14 +209,14 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CreateTable(Struct, frozen=True, forbid_unknown_fields=True):
-    """``schema``: a CREATE TABLE statement."""
+    """A request to create a table. ``schema`` is its CREATE TABLE statement."""
 
     database: Name
     schema: Writing
 
 
 class DropTable(Struct, frozen=True, forbid_unknown_fields=True):
-    """``table_name``: the name itself, without quotes."""
+    """A request to drop a table. ``table_name`` is the table's name, without SQL quotes."""
 
     database: Name
     table_name: Table
@@ -215,13 +226,14 @@ class DropTable(Struct, frozen=True, forbid_unknown_fields=True):
 
 Value = None | Integer | float | str | Typed
 Each = list[dict[str, Any]] | msgspec.UnsetType
-"""The results of all statements of a text that has several. The response is that of the last
-one."""
+"""The results of all statements, if the SQL text has several. The other members of the response
+describe only the last statement."""
 
 
 class Rows(Struct, frozen=True, omit_defaults=True):
-    """Rows as objects (``items``), or as arrays (``rows``, with ``columns`` and their declared
-    ``types``). ``asleep``: they are the newest rows, read from a hibernating database."""
+    """The result of a query, with its rows as objects (``items``), or as arrays (``rows``, with
+    ``columns`` and their declared ``types``). ``asleep``: the database is hibernating and was read
+    without a wake. The rows are still its newest."""
 
     count: int
     items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
@@ -233,8 +245,8 @@ class Rows(Struct, frozen=True, omit_defaults=True):
 
 
 class Executed(Struct, frozen=True):
-    """The effect of a write, and its rows if it has RETURNING. ``repeated``: a request with the
-    same Idempotency-Key was already executed."""
+    """The effect of a write, and its rows if it has RETURNING. ``repeated``: this is the stored
+    result of an earlier request with the same Idempotency-Key, and nothing has run again."""
 
     rows_affected: int
     last_insert_id: int
@@ -249,7 +261,8 @@ class Executed(Struct, frozen=True):
 
 
 class Answered(Struct, frozen=True):
-    """The response of query for a statement that reads, or of exec for one that writes."""
+    """The response of the endpoint ``sql``. It has the format of ``query`` if the statement reads,
+    and that of ``exec`` if it writes."""
 
     count: int | msgspec.UnsetType = msgspec.UNSET
     items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
@@ -265,7 +278,8 @@ class Answered(Struct, frozen=True):
 
 
 class Done(Struct, frozen=True):
-    """``results``: one for each statement, in the format of query and exec."""
+    """The response to a transaction. ``results`` has one entry for each of its ``queries``, in the
+    format of the endpoints ``query`` and ``exec``."""
 
     success: bool
     results: list[dict[str, Any]]
@@ -274,8 +288,9 @@ class Done(Struct, frozen=True):
 
 
 class SessionAnswer(Struct, frozen=True):
-    """``results``: one for each query before the one that has failed with ``error``. One with
-    ``more`` has an open cursor. ``state`` and ``session``: to be sent with the next step."""
+    """The response to a step of a session. ``results`` has an entry for each query that has
+    succeeded. If a query has failed, ``error`` says why. A result with ``more`` has an open cursor
+    with further rows. Send ``state`` and ``session`` back with the next step."""
 
     results: list[dict[str, Any]]
     in_transaction: bool
@@ -285,14 +300,16 @@ class SessionAnswer(Struct, frozen=True):
 
 
 class CreatedToken(Struct, frozen=True):
-    """``token``: a JSON Web Token. ``expires_at``: Unix seconds, or null for never."""
+    """A newly issued token. ``token`` is a JSON Web Token. ``expires_at`` is its expiry in Unix
+    seconds, or null if it never expires."""
 
     token: str
     expires_at: int | None
 
 
 class Info(Struct, frozen=True):
-    """``id``: differs from that of every earlier or later database of this name."""
+    """Information about a database. Its ``id`` differs from that of every earlier or later database
+    of the same name."""
 
     database: str
     id: str
@@ -306,7 +323,7 @@ class Configured(Struct, frozen=True):
 
 
 class Described(Struct, frozen=True):
-    """A table. ``sql``: the statement that creates it."""
+    """One table of a database. ``sql`` is the statement that creates it."""
 
     name: str
     columns: list[str]
@@ -320,8 +337,8 @@ class Schema(Struct, frozen=True):
 
 
 class Affected(Struct, frozen=True):
-    """The effect of a change of the schema: no rows. ``repeated``: a request with the same
-    Idempotency-Key was already executed."""
+    """The response to creating or dropping a table, in which ``rows_affected`` is always 0.
+    ``repeated``: a request with the same Idempotency-Key was already executed."""
 
     rows_affected: int
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
@@ -330,12 +347,14 @@ class Affected(Struct, frozen=True):
 class Listing(Struct, frozen=True, forbid_unknown_fields=True):
     """Which databases to list."""
 
-    prefix: Annotated[str, Meta(max_length=63, description="Only names that begin so.")] = ""
+    prefix: Annotated[str, Meta(max_length=63, description="Only names with this prefix.")] = ""
     cursor: Annotated[
         str, Meta(max_length=63, description="Only names after this one: the last `next_cursor`.")
     ] = ""
     limit: (
-        Annotated[int, Meta(ge=1, le=2**31 - 1, description="At most so many. Default: all.")]
+        Annotated[
+            int, Meta(ge=1, le=2**31 - 1, description="The most names to list. Default: all.")
+        ]
         | msgspec.UnsetType
     ) = msgspec.UNSET
 
@@ -349,20 +368,21 @@ class Databases(Struct, frozen=True):
 
 
 class Success(Struct, frozen=True):
-    """It is done."""
+    """The response to a request that has succeeded, and has no other result."""
 
     success: bool
 
 
 class Health(Struct, frozen=True):
-    """This worker serves."""
+    """The response to a health or readiness check that has passed."""
 
     status: str
 
 
 class Problem(Struct, frozen=True):
-    """A failure (RFC 9457). ``may_have_committed``: the write may have happened although the
-    request has failed. ``code``: SQLite's extended result code. ``limit``: what is too large."""
+    """An error response (RFC 9457). ``may_have_committed``: the write may have happened although
+    the request has failed. ``code``: SQLite's extended result code. ``limit``: the name of the size
+    limit that was exceeded."""
 
     type: str
     title: str
@@ -398,7 +418,8 @@ def _check_count(body: bytes, marks: bytes, limit: int, what: str) -> None:
         return
     unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
     others = bytes(set(range(256)).difference(marks, b'"'))
-    # Without two adjacent quotes, the same characters are within strings.
+    # Only quotes and marks remain. Removing two adjacent quotes does not change which marks are
+    # inside strings. After the split, the even pieces are outside strings.
     pieces = unescaped.translate(None, others).replace(b'""', b"").split(b'"', 2 * limit + 2)
     if sum(map(len, islice(pieces, 0, None, 2))) > limit:
         detail = f"the body has more than {limit} {what}: send less at a time"
@@ -415,7 +436,8 @@ def decode(body: bytes, kind: type[T]) -> T:
 
 
 def parameters(body: bytes, kind: type[T]) -> T:
-    """Decode the parameters of a GET, in which numbers are text too. Raises :class:`ApiError`."""
+    """Decode a URL's query parameters, given as a JSON object of strings, into ``kind``. Strings
+    are converted to numbers and booleans where that type needs them. Raises :class:`ApiError`."""
     try:
         return msgspec.json.decode(body, type=kind, strict=False)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

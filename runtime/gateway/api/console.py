@@ -1,9 +1,9 @@
 """Serves the files of the web console, ``runtime/console/``, below ``/console/`` (R67).
 
 They need no key, and hold no data. The page calls the same API as any client, with the viewer's own
-key, so it has no rights of its own. Names and values from a database are hostile input to
-it. Its policy lets no string become markup or code, and nothing be sent to another site.
-"""
+key, so it has no rights of its own. The page shows names and values that tenants have written,
+which may be hostile. So its content security policy lets no string become markup or code, and lets
+nothing be sent to another site."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ _HEADERS: Final = (
 def pages() -> dict[str, Handler]:
     """Return the handler for each path. The table is built in advance, so the path of a request is
     never looked up on the disk."""
-    found = (path for path in FILES.rglob("*") if path.suffix in _TYPES)
-    files = {PREFIX + path.relative_to(FILES).as_posix(): _File(path) for path in found}
+    paths = (path for path in FILES.rglob("*") if path.suffix in _TYPES)
+    files = {PREFIX + path.relative_to(FILES).as_posix(): _File(path) for path in paths}
     return {**files, PREFIX: files[f"{PREFIX}index.html"], PREFIX.rstrip("/"): _redirect}
 
 

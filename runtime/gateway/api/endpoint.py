@@ -42,15 +42,16 @@ DATABASE: Final = (
     "rejected",
     *sorted(NODE),
 )
-"""The problems that any call about a database can end with."""
+"""The error types with which any request about a database can fail."""
 DIRECTORY: Final = (
     *("bad-request", "invalid-name", "busy", "stopping", "query-timeout"),
     *("no-such-database", "members-unheard", "instance-failed"),
 )
-"""The problems of a call that needs only the directory's record of a database."""
+"""The error types of a request that needs only a database's entry in the node's directory, and not
+the database itself."""
 
-_PARAMETERS: Final = 32
-_KEY: Final = re.compile(rb"[!-~]{1,128}")
+_MAX_QUERY_PARAMETERS: Final = 32
+_VALID_KEY: Final = re.compile(rb"[!-~]{1,128}")
 
 
 @frozen
@@ -64,10 +65,11 @@ class Page:
 
 
 Run = Callable[[Call], Awaitable[bytes | Page]]
-"""Answers a call with a JSON body or another page, or into its ``sink``. Raises
-:class:`ApiError`."""
+"""The function of an endpoint. It returns a JSON body or a :class:`Page`, or streams a file into
+the call's ``sink``. Raises :class:`ApiError`."""
 Upload = Callable[[Call, AsyncIterator[bytes]], Awaitable[bytes]]
-"""Answers a call whose body is a file. The call itself has the query parameters, as for a GET."""
+"""The function of an endpoint whose request body is a file, which it gets as a stream of chunks.
+``Call.body`` holds the query parameters as JSON, as it does for a GET."""
 
 
 class File(Enum):
@@ -79,18 +81,23 @@ class File(Enum):
 
 @frozen
 class Bounds:
+    """The limits of an endpoint: its timeout, the size of a request body, and its concurrency."""
+
     timeout_s: float
     body_bytes: int
     slots: Shares | None = None
-    """Limits concurrent requests. Each takes its slot before its body is read."""
+    """The pool that limits concurrent requests to the endpoint, if any. A request takes its slot
+    before its body is read."""
 
 
 @frozen
 class Endpoint:
-    """One path, with everything that its OpenAPI description needs."""
+    """Declares one HTTP endpoint: its path, the function that answers it, and everything that its
+    OpenAPI description needs."""
 
     path: str
-    """The part after ``/v1/database/``; or the whole path, when ``scope`` is empty."""
+    """The part of the path after ``/v1/database/``, or after ``/v1/`` if it begins with ``admin/``.
+    For an endpoint that needs no key, this is the whole path."""
     methods: tuple[str, ...]
     scope: str
     """The scope that a key needs; empty when no key is needed."""
@@ -102,20 +109,23 @@ class Endpoint:
     """The type of the response's JSON body."""
     writes: bool = False
     keyed: bool | None = False
-    """Whether the endpoint uses an ``Idempotency-Key``. With False, a key is ignored, because a
-    repetition does no harm. With None, a key is rejected, because the client would rely on it."""
+    """Whether the endpoint honours the header ``Idempotency-Key``. With False the header is
+    ignored, because repeating the request does no harm. With None a request with that header is
+    rejected, because its client would rely on a protection that does not exist."""
     file: File | None = None
     file_type: str = "application/vnd.sqlite3"
     problems: tuple[str, ...] = ()
-    """Its problem types, besides those common to all endpoints."""
+    """The error types that this endpoint can return, besides those common to all endpoints."""
     creates: bool = False
-    """See :attr:`Call.creates`."""
+    """Whether a request creates its database if that does not exist (see :attr:`Call.creates`)."""
     summary: str = ""
     example: Mapping[str, Any] = field(factory=dict[str, Any])
-    """A body or parameters for ``/docs``. The examples work in the order of the endpoints."""
+    """The example body or query parameters that ``/docs`` shows. The examples succeed when they are
+    run in the order of the endpoints."""
     access: str = ""
-    """For a management endpoint, its
-    :attr:`runtime.common.operations.declaration.Operation.access`."""
+    """Who may call a management endpoint, as in
+    :attr:`runtime.common.operations.declaration.Operation.access`. It is empty for other
+    endpoints."""
 
     def answer(self, exchange: Exchange) -> Awaitable[None]:
         """Read the request, run it, and send its response. Raises :class:`ApiError`."""
@@ -157,9 +167,10 @@ class Endpoint:
             await self._stream(call, exchange)
             return
         run: Any = self.run
-        page: bytes | Page = await (run(call, _pieces(exchange)) if self.file else run(call))
+        page: bytes | Page = await (run(call, _body_chunks(exchange)) if self.file else run(call))
         if not (self.writes or call.changes):
-            # A long poll, for example, may have read what was written after a revocation.
+            # Check the credential again before data is sent. A long poll, for example, may have
+            # read rows that were written after the credential was revoked.
             call.caller.check()
         if isinstance(page, bytes):
             await exchange.respond(page, headers=_route_headers(exchange.node, call.ticket.leader))
@@ -221,43 +232,48 @@ def _route_headers(node: str, leader: str) -> Headers:
     database. They have peer ids and no addresses, so that no client sends its key elsewhere."""
     if not node:
         return ()
-    own = (b"x-torpor-node", node.encode())
-    return (own, (b"x-torpor-leader", leader.encode())) if leader else (own,)
+    node_header = (b"x-torpor-node", node.encode())
+    return (node_header, (b"x-torpor-leader", leader.encode())) if leader else (node_header,)
 
 
-async def _pieces(exchange: Exchange) -> AsyncIterator[bytes]:
-    """The body of a request. Raises :class:`ApiError` if it is incomplete."""
+async def _body_chunks(exchange: Exchange) -> AsyncIterator[bytes]:
+    """Yield the request's body in chunks, as it arrives. Raises :class:`ApiError` if the client
+    leaves before the body is complete."""
     while exchange.more_body or exchange.body:
         yield await exchange.read()
 
 
 def _idempotency_key(headers: ByName) -> str:
-    given = headers.get(IDEMPOTENCY_KEY)
-    if given is None:
+    key = headers.get(IDEMPOTENCY_KEY)
+    if key is None:
         return ""
-    if not _KEY.fullmatch(given):
+    if not _VALID_KEY.fullmatch(key):
         raise ApiError(
             "bad-request",
             "Idempotency-Key must be 1 to 128 printable ASCII characters without spaces",
         )
-    return given.decode("ascii")
+    return key.decode("ascii")
 
 
 def query_as_json(query_string: bytes) -> bytes:
-    """The parameters of a GET, as the JSON body that the same endpoint takes with POST."""
-    if query_string.count(b"&") >= _PARAMETERS:
+    """Convert a URL's query string into a JSON object of strings, so that it can be decoded like
+    the body of a POST. Raises :class:`ApiError` if there are too many parameters, or one is
+    repeated."""
+    if query_string.count(b"&") >= _MAX_QUERY_PARAMETERS:
         raise ApiError(
-            "bad-request", f"the URL has more than {_PARAMETERS} query parameters: send fewer"
+            "bad-request",
+            f"the URL has more than {_MAX_QUERY_PARAMETERS} query parameters: send fewer",
         )
-    given = QueryParams(query_string)
-    members = dict(given.multi_items())
-    if len(members) < len(given.multi_items()):
+    parameters = QueryParams(query_string)
+    members = dict(parameters.multi_items())
+    if len(members) < len(parameters.multi_items()):
         raise ApiError("bad-request", "a query parameter is given twice: give each only once")
     return orjson.dumps(members)
 
 
 def error_headers(problem: ApiError) -> Headers:
-    """The headers of an error response, with ``Retry-After`` if the cause passes soon."""
+    """Return the headers of an error response. They include ``WWW-Authenticate`` if the credential
+    was rejected, and ``Retry-After`` if the error is temporary."""
     headers = tuple((name.encode(), value.encode()) for name, value in problem.headers)
     if problem.type == "unauthorized":
         return (*headers, (b"www-authenticate", b'Bearer realm="torpor"'))

@@ -1,4 +1,4 @@
-"""The native dialect of SQL, and the other endpoints below ``/v1/database/`` (R30–R35).
+"""Torpor's own endpoints for SQL, and the others below ``/v1/database/`` (R30–R35).
 
 A handler translates its body into a :class:`Request`, has the :class:`Executor` run that, and
 translates the :class:`Outcome` into its response.
@@ -41,7 +41,8 @@ _SUCCESS: Final = b'{"success":true}'
 
 @frozen
 class Handlers:
-    """The endpoints below ``/v1/database/``."""
+    """The handlers of the endpoints below ``/v1/database/``. Each takes a call, and returns the
+    JSON body of its response."""
 
     config: WorkerConfig
     executor: Executor
@@ -55,7 +56,8 @@ class Handlers:
     # SQL.
 
     def parse(self, call: Call, texts: list[statements.Given]) -> Awaitable[list[Statement]]:
-        """See :func:`statements.parse`."""
+        """Split a request's SQL texts into statements, within this worker's limits. See
+        :func:`statements.parse`."""
         return statements.parse(call, texts, self.config, self.scheduler)
 
     def _execute(self, call: Call, request: Request) -> Awaitable[Outcome]:
@@ -65,21 +67,22 @@ class Handlers:
         if call.idempotency_key and may_write:
             request.key = call.idempotency_key
             request.digest = statements.digest_of(call, request)
-        # A program may set a pragma with `exec` before its first write, so that must not fail.
+        # `missing.run` also serves a database that does not exist yet. `exec` needs that even
+        # without a write, because a program may set a pragma with it before its first write.
         if may_write or call.endpoint == "exec":
             return missing.run(self.executor, call, request)
         return self.executor.execute(call, request)
 
     def sql(self, call: Call) -> Awaitable[bytes]:
-        return self._text(call, bodies.decode(call.body, bodies.Sql))
+        return self._run_text(call, bodies.decode(call.body, bodies.Sql))
 
     def query(self, call: Call) -> Awaitable[bytes]:
-        return self._text(call, bodies.decode(call.body, bodies.Query))
+        return self._run_text(call, bodies.decode(call.body, bodies.Query))
 
     def exec(self, call: Call) -> Awaitable[bytes]:
-        return self._text(call, bodies.decode(call.body, bodies.Exec))
+        return self._run_text(call, bodies.decode(call.body, bodies.Exec))
 
-    async def _text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
+    async def _run_text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
         checked(call, body.database)
         request = _request_of(call.endpoint, body, await self.parse(call, [(body.sql, body.args)]))
         if isinstance(body, bodies.Query) and body.at is not None:
@@ -104,7 +107,8 @@ class Handlers:
         return b'{"success":true,"results":[%b]%b}' % (results, more and b"," + more)
 
     async def _rows(self, call: Call, name: str, sql: str) -> list[list[Any]]:
-        """The rows of an internal read."""
+        """Run one of the gateway's own queries on the database ``name``, and return its rows.
+        Raises :class:`ApiError`."""
         request = Request([Statement(sql, lexer.verb(sql))], Form(rows=True), database=name)
         outcome = await self.executor.execute(call, request)
         statements.check(request.statements, outcome)
@@ -125,7 +129,7 @@ class Handlers:
         head = lexer.words(parsed[0].sql, 3)
         if len(parsed) > 1 or parsed[0].verb != "create" or "table" not in head[1:]:
             raise ApiError("wrong-endpoint", "schema must be one CREATE TABLE statement")
-        return await self._definition(call, name, parsed)
+        return await self._run_ddl(call, name, parsed)
 
     async def drop_table(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.DropTable)
@@ -133,9 +137,9 @@ class Handlers:
         if "\0" in body.table_name:
             raise ApiError("bad-request", "table_name must be the name of a table")
         sql = f"DROP TABLE {lexer.quoted(body.table_name)}"
-        return await self._definition(call, name, await self.parse(call, [(sql, None)]))
+        return await self._run_ddl(call, name, await self.parse(call, [(sql, None)]))
 
-    async def _definition(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
+    async def _run_ddl(self, call: Call, name: str, parsed: list[Statement]) -> bytes:
         outcome = await self._execute(call, Request(parsed, database=name))
         statements.check(parsed, outcome)
         more = statements.remarks(outcome)
@@ -190,11 +194,11 @@ class Handlers:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         # Clients poll this endpoint, so it does not count as a use of the database.
         call.named.clear()
-        found = await self.queues.describe(call.app, name, call.deadline)
-        if not call.caller.reaches(found.incarnation):
+        described = await self.queues.describe(call.app, name, call.deadline)
+        if not call.caller.reaches(described.incarnation):
             raise unauthorized(DROPPED)
         return msgspec.json.encode(
-            bodies.Info(name, found.incarnation, found.phase == "hibernating")
+            bodies.Info(name, described.incarnation, described.phase == "hibernating")
         )
 
     async def drop(self, call: Call) -> bytes:
@@ -213,11 +217,11 @@ class Handlers:
                 raise
             # The node has no such record. The database may be dropped already, or be so new that
             # the node learns of it only from this lookup.
-            found = await self.queues.describe(call.app, name, call.deadline, incarnation)
-            if found.phase is None:
+            described = await self.queues.describe(call.app, name, call.deadline, incarnation)
+            if described.phase is None:
                 return _SUCCESS
-            if found.incarnation != incarnation:
-                detail = f"nothing was dropped: {name!r} has the id {found.incarnation}"
+            if described.incarnation != incarnation:
+                detail = f"nothing was dropped: {name!r} has the id {described.incarnation}"
                 raise ApiError("conflict", detail) from None
             await self.queues.operate(DROP, call, arguments)
         return _SUCCESS
@@ -226,7 +230,9 @@ class Handlers:
 def _request_of(
     endpoint: str, body: bodies.Query | bodies.Exec, parsed: list[Statement]
 ) -> Request:
-    """The request for one text. Raises :class:`ApiError`."""
+    """Build the :class:`Request` for the SQL text of a call to ``sql``, ``query`` or ``exec``.
+    Raises :class:`ApiError` if the statements are not allowed there, or would leave a transaction
+    open."""
     statements.check_closed(parsed)
     request = Request(parsed, statements.form_of(body), database=body.database)
     request.dry_run = isinstance(body, bodies.Sql | bodies.Exec) and body.dry_run
@@ -247,8 +253,10 @@ def _request_of(
 def _response_of(
     endpoint: str, body: bodies.Query | bodies.Exec, request: Request, outcome: Outcome
 ) -> bytes:
-    """The response for one text. Raises its error as an :class:`ApiError`."""
+    """Build the JSON response to a call to ``sql``, ``query`` or ``exec``. If a statement has
+    failed, its error is raised as an :class:`ApiError`."""
     statements.check(request.statements, outcome)
-    if outcome.results and endpoint != "sql":  # each has its shape, even for a pragma
+    if outcome.results and endpoint != "sql":
+        # `query` and `exec` each respond with a fixed set of members, even for a pragma.
         outcome.results[-1] = statements.shaped(outcome.results[-1], endpoint, body)
     return statements.answers(request.statements, outcome, statements.remarks(outcome))[0]

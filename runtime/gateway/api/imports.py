@@ -1,7 +1,7 @@
 """Imports a SQLite file of any size (``POST import``; R80).
 
     the upload goes to this node's disk → a confined process builds a new file from it
-    → the node makes that an origin → a database is created from it, or restored to it
+    → the node stages that file → a database is created from it, or restored to it
 
 Nothing changes before the last step, which is atomic. Without ``replace``, an existing database
 must be empty at some position, and is restored only if its log still ends there. The engine decides
@@ -38,18 +38,20 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.pool import files
 
 _TRIES: Final = 3
-"""How often the restore of an empty database is tried. It fails if the log has grown, which also
-happens without a write, for example in an election."""
+"""How often an import into an existing, empty database is tried. An attempt fails if the database's
+Raft log has grown since it was found empty, which also happens without a write, for example in an
+election."""
 _CONTENTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"
-_FREE_PAGES: Final = 4
-"""An upload may be this many times the size of a database, since its free pages are not copied."""
-_ROOM: Final = 4
-"""A file may take the free disk space divided by this number, because the history and the replica
-each copy it."""
+_UPLOAD_SIZE_FACTOR: Final = 4
+"""An uploaded file may be this many times ``database.max_size``, because its free pages are not
+copied into the database."""
+_DISK_SPACE_DIVISOR: Final = 4
+"""An imported file may take at most the free disk space divided by this number, because the history
+and the replica each make a copy of it."""
 _PIECE: Final = 1 << 20
 NODE_ITSELF: Final = Caller("", key_id=LOCAL, operator=True)
-"""The caller for the node's own operations. The gateway may use it because it has already
-authorized and audited the client's request."""
+"""A caller with the rights of the node itself, for the node's internal operations. The gateway may
+use it once it has authorized and audited the client's request."""
 
 
 @frozen
@@ -57,32 +59,34 @@ class Imports:
     sql: Handlers
 
     async def run(self, call: Call, upload: AsyncIterator[bytes]) -> bytes:
-        given = bodies.parameters(call.body, bodies.Import)
-        name = checked(call, given.database)
+        options = bodies.parameters(call.body, bodies.Import)
+        name = checked(call, options.database)
         if call.caller.row_limit:
             raise ApiError("forbidden", "a key or token with a row limit cannot import a file")
-        call.audit("import", name=name, replace=given.replace)
+        call.audit("import", name=name, replace=options.replace)
         if not self.sql.storage.takes_writes:  # The upload would be stored on this node.
             raise ApiError("storage-low", "this node is short of disk: import through another one")
         self.sql.storage.check_quota(call.app)
         try:
-            async with _upload_directory(Path(self.sql.config.uploads)) as place:
-                await self._receive(upload, place / uploads.UPLOADED)
+            async with _upload_directory(Path(self.sql.config.uploads)) as directory:
+                await self._receive(upload, directory / uploads.UPLOADED)
                 call = call.with_timeout(call.timeout_s, asyncio.get_running_loop().time())
-                foreign_keys = await self._target(call, given)
-                findings = await self._build(call, place, foreign_keys=foreign_keys)
-                staged = await self._operate(call, operations.STAGE_IMPORT, name, upload=place.name)
+                foreign_keys = await self._check_target(call, options)
+                findings = await self._build(call, directory, foreign_keys=foreign_keys)
+                staged = await self._operate(
+                    call, operations.STAGE_IMPORT, name, upload=directory.name
+                )
         except OSError as error:
             raise ApiError(
                 "storage-low",
                 f"the file cannot be stored: {error.strerror}; import through another node",
             ) from None
         call = call.with_timeout(call.timeout_s, asyncio.get_running_loop().time())
-        outcome = await self._finish(call, given, orjson.loads(staged), foreign_keys)
+        outcome = await self._finish(call, options, orjson.loads(staged), foreign_keys)
         return orjson.dumps(orjson.loads(outcome) | msgspec.structs.asdict(findings))
 
     async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
-        limit = _FREE_PAGES * self.sql.config.import_bytes
+        limit = _UPLOAD_SIZE_FACTOR * self.sql.config.import_bytes
         size = 0
         pending = bytearray()
         with path.open("xb") as file:
@@ -105,13 +109,14 @@ class Imports:
                         )
             await asyncio.to_thread(file.write, pending)
 
-    async def _target(self, call: Call, given: bodies.Import) -> bool:
-        """Return the setting of foreign keys that the database has, or would get. Raises
-        :class:`ApiError` if the import is certain to fail, which saves building the file."""
+    async def _check_target(self, call: Call, options: bodies.Import) -> bool:
+        """Return whether the target database enforces foreign keys, or True if the import will
+        create it. Raises :class:`ApiError` if the import is certain to fail, which saves building
+        the file."""
         try:
-            if not given.replace:
-                await self._check_empty(call, given.database)
-            return await self._foreign_keys(call, given.database)
+            if not options.replace:
+                await self._check_empty(call, options.database)
+            return await self._foreign_keys(call, options.database)
         except ApiError as problem:
             if problem.type != "no-such-database" or not call.caller.may("admin"):
                 raise
@@ -121,13 +126,13 @@ class Imports:
         read = _derived(call, "settings", database=name)
         return orjson.loads(await self.sql.settings(read))["foreign_keys"]
 
-    async def _build(self, call: Call, place: Path, *, foreign_keys: bool) -> Findings:
-        room = await _room(place)
+    async def _build(self, call: Call, directory: Path, *, foreign_keys: bool) -> Findings:
+        room = await _room(directory)
         limit = min(room, self.sql.config.import_bytes or room)
         try:
             async with self.sql.scheduler.heavy(call, "file"), asyncio.timeout_at(call.deadline):
                 return await files.build(
-                    place, limit, foreign_keys=foreign_keys, admin=call.caller.may("admin")
+                    directory, limit, foreign_keys=foreign_keys, admin=call.caller.may("admin")
                 )
         except TimeoutError:
             raise ApiError("query-timeout", f"{call.too_late} (gateway.transfer_timeout)") from None
@@ -142,19 +147,21 @@ class Imports:
             raise evolve(problem, detail=f"{problem.detail} (database.max_size)") from None
 
     async def _finish(
-        self, call: Call, given: bodies.Import, staged: dict[str, Any], foreign_keys: bool
+        self, call: Call, options: bodies.Import, staged: dict[str, Any], foreign_keys: bool
     ) -> bytes:
-        name = given.database
+        name = options.database
         in_doubt = False
         try:
-            how = {"replace": given.replace, "incarnation": call.caller.incarnation}
+            conditions = {"replace": options.replace, "incarnation": call.caller.incarnation}
             try:
                 if call.caller.may("admin"):
-                    return await self._operate(call, operations.IMPORT, name, **how, **staged)
+                    return await self._operate(
+                        call, operations.IMPORT, name, **conditions, **staged
+                    )
             except ApiError as problem:
                 if problem.type != "not-empty":
                     raise
-            return await self._fill(call, name, staged, foreign_keys)
+            return await self._restore_if_empty(call, name, staged, foreign_keys)
         except ApiError as problem:
             in_doubt = call.failure(problem).may_have_committed
             raise
@@ -165,11 +172,12 @@ class Imports:
                 with suppress(ApiError):
                     await self._operate(call, operations.END_IMPORT, name, **staged)
 
-    async def _fill(
+    async def _restore_if_empty(
         self, call: Call, name: str, staged: dict[str, Any], foreign_keys: bool
     ) -> bytes:
-        """Restore an empty database to the staged file. ``foreign_keys`` is the setting that the
-        database had before the file was built."""
+        """Replace the contents of an existing database with the staged import file, provided that
+        the database is empty. ``foreign_keys`` is the setting that the database had before the file
+        was built."""
         admin = msgspec.structs.replace(
             call, caller=msgspec.structs.replace(call.caller, scope="admin")
         )
@@ -178,10 +186,10 @@ class Imports:
             await self._check_empty(admin, name, at=now.position)
             if not call.caller.may("admin"):
                 await self._check_metadata(call, name, foreign_keys)
-            which = {"incarnation": now.id, "unless_after": now.position}
+            conditions = {"incarnation": now.id, "unless_after": now.position}
             try:
                 return await self._operate(
-                    call, operations.IMPORT, name, replace=True, **which, **staged
+                    call, operations.IMPORT, name, replace=True, **conditions, **staged
                 )
             except ApiError as problem:
                 if problem.type != "not-empty":
@@ -194,8 +202,9 @@ class Imports:
             raise _not_empty(f"the database has the {definition['type']} {definition['name']!r}")
 
     async def _check_metadata(self, call: Call, name: str, foreign_keys: bool) -> None:
-        """Raises :class:`ApiError` unless the database has the metadata of the new file: this
-        setting, and no record of migrations."""
+        """Raise :class:`ApiError` if the import would change the database's metadata: if its
+        foreign keys setting is no longer ``foreign_keys``, or if it has a record of applied
+        migrations."""
         if await self._foreign_keys(call, name) != foreign_keys:
             raise ApiError(
                 "conflict",
@@ -211,20 +220,22 @@ class Imports:
             raise _not_empty("the database has a record of migrations")
 
     async def _operate(
-        self, call: Call, operation: Operation[Any], /, name: str, **given: object
+        self, call: Call, operation: Operation[Any], /, name: str, **members: object
     ) -> bytes:
         """Run one of the node's import operations, as the node itself."""
-        if operation is not operations.END_IMPORT:  # That one only cleans up.
+        if operation is not operations.END_IMPORT:
+            # The cleanup must run even if the credential was revoked.
             call.caller.check()
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
-        arguments = orjson.dumps({"app": call.app, "name": name} | given)
+        arguments = orjson.dumps({"app": call.app, "name": name} | members)
         return await self.sql.queues.operate(operation, as_node, arguments)
 
 
 @asynccontextmanager
 async def _upload_directory(parent: Path) -> AsyncGenerator[Path]:
-    """Like :func:`uploads.place`, but delete the files in a thread. For gigabytes that takes
-    seconds, in which the worker would serve nobody, and lose its lease from the node."""
+    """Create a temporary directory for an upload, like :func:`uploads.place`, but delete it in a
+    thread. Deleting gigabytes takes seconds, in which the worker would otherwise serve nobody, and
+    lose its lease from the node."""
     stack = ExitStack()
     try:
         yield stack.enter_context(uploads.place(parent))
@@ -233,7 +244,8 @@ async def _upload_directory(parent: Path) -> AsyncGenerator[Path]:
 
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:
-    """A request to another endpoint on behalf of this one."""
+    """Return a read-only call to another ``endpoint`` with this JSON ``body``, made on behalf of
+    the import's ``call``."""
     # Do not migrate the database, because it would no longer be empty.
     call = msgspec.structs.replace(call, schema=0, migrates=False)
     return msgspec.structs.replace(call, endpoint=endpoint, body=orjson.dumps(body), writes=False)
@@ -244,4 +256,4 @@ def _not_empty(why: str) -> ApiError:
 
 
 async def _room(path: Path) -> int:
-    return (await asyncio.to_thread(shutil.disk_usage, path)).free // _ROOM
+    return (await asyncio.to_thread(shutil.disk_usage, path)).free // _DISK_SPACE_DIVISOR

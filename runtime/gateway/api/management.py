@@ -30,12 +30,14 @@ from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.queues import Queues
 
 LONGEST_REST_S: Final = 0.25
+"""The longest pause between two runs of one management operation for the same caller."""
 
 N = TypeVar("N", bound=Named)
 
 
 class Management:
-    """Passes the operations of one worker to its node."""
+    """Builds the HTTP endpoints of management operations, and passes their requests from this
+    worker to its node, which runs them."""
 
     def __init__(
         self, config: WorkerConfig, queues: Queues, storage: Storage, report: Report
@@ -77,8 +79,8 @@ class Management:
         if call.caller.operator:
             return await self._queues.operate(operation, call, arguments)
         # The node has one event loop for all applications. So an application, or a tenant with a
-        # token of its own, runs each operation once at a time, and then waits for as long as that
-        # took.
+        # token of its own, may have only one request for each operation in flight. Its next one
+        # waits for as long as the last one took, up to LONGEST_REST_S.
         loop = asyncio.get_running_loop()
         key = (call.app, call.caller.databases, operation.name)
         lock = self._locks.setdefault(key, asyncio.Lock())
@@ -123,7 +125,7 @@ class Management:
         )
 
     async def on_database(
-        self, operation: Operation[N], call: Call, given: N, incarnation: str = ""
+        self, operation: Operation[N], call: Call, options: N, incarnation: str = ""
     ) -> bytes:
         """Have the node run an operation on a database, and return the body of the response. This
         checks that the key opens the database, but not its scope.
@@ -134,21 +136,21 @@ class Management:
         Raises:
             ApiError: The request is rejected, here or by the node.
         """
-        name = checked(call, given.database)
+        name = checked(call, options.database)
         if operation.waits:
             call.named.clear()
         if operation.creates is not None:
-            self._check_creation(call, operation.creates(given))
+            self._check_creation(call, operation.creates(options))
         if operation.heavy:
             await self._heavy.wait((call.app, name), call.deadline)
         try:
             call.check()
             # Query the directory first, because this node may not know a new database yet.
-            found = await self._queues.describe(call.app, name, call.deadline)
-            if not call.caller.reaches(found.incarnation):
+            described = await self._queues.describe(call.app, name, call.deadline)
+            if not call.caller.reaches(described.incarnation):
                 raise unauthorized(DROPPED)
-            target = Target(call.app, incarnation or found.incarnation, call.idempotency_key)
-            arguments = orjson.dumps(msgspec.to_builtins(given) | msgspec.to_builtins(target))
+            target = Target(call.app, incarnation or described.incarnation, call.idempotency_key)
+            arguments = orjson.dumps(msgspec.to_builtins(options) | msgspec.to_builtins(target))
             run = self._polls.run if operation.waits else self._queues.operate
             return await run(operation, call, arguments)
         finally:

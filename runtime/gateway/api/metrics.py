@@ -27,13 +27,15 @@ STATEMENTS_OF_DATABASE: Final = 64
 """The maximum number of distinct statements of one database in one report. Requests with further
 statements count only towards their database."""
 TALLIES: Final = 500
-"""A report is sent early when it has this many tallies, which bounds the worker's memory and the
-size of the frame."""
+"""A report is sent to the node early once it has this many tallies (one for each distinct statement
+of each database). That bounds the worker's memory and the size of the frame."""
 NORMALIZING: Final = 0.05
-"""The fraction of a worker's time for normalizing one application's texts. Beyond it, and after a
-burst of as many seconds, its requests count only towards their database."""
+"""The fraction of a worker's time that may be spent on normalizing one application's SQL for the
+statistics, and also the allowed burst in seconds. Beyond that, the application's requests are
+counted only by database, and not by statement."""
 _CACHED_S: Final = 20e-6
-"""A text that is normalized within this time was in the cache, and is not charged."""
+"""A normalization that takes at most this long is taken for a cache hit, and is not charged to the
+application's :data:`NORMALIZING` budget."""
 _APPLICATIONS: Final = 10_000
 
 
@@ -61,8 +63,8 @@ class RequestMetrics:
         self, path: str, status: int, problem: str, seconds: float | None, sent: int
     ) -> None:
         """Count one response. ``path`` must be one of the gateway's own paths, or empty, so that no
-        client can create new time series. ``seconds`` is None for a long poll, whose wait is no
-        latency."""
+        client can create new time series. ``seconds`` is the latency, or None for a long poll,
+        whose waiting is intended. ``sent`` is the size of the body in bytes."""
         self._outcomes[path, status, problem] += 1
         if seconds is not None:
             self._durations.observe(seconds)
@@ -74,7 +76,8 @@ class RequestMetrics:
             self._databases[call.caller.app, database] += 1
 
     def over_share(self, tenant: Tenant, pool: str) -> None:
-        """Count that a tenant has reached its share of a pool."""
+        """Count one occasion on which a tenant has reached its fair share of the resource pool
+        named ``pool``."""
         self._over_share[*tenant, pool] += 1
 
     def record(

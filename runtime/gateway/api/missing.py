@@ -37,18 +37,22 @@ from runtime.gateway.api.statements import COMMIT
 from runtime.gateway.routing.executor import Executor
 
 PENDING: Final = "pending~"
-"""The token of a pending transaction begins with this."""
+"""The prefix of the session token of a pending transaction, which is one that has begun on a
+missing database and has not written yet."""
 _TOKEN_BYTES: Final = 32 << 10
 _STEPS: Final = 200
-"""A token has at most so many bytes and steps. The transaction's first write repeats them all."""
-_DEFINING: Final = frozenset({"create", "alter", "drop", "pragma header"})
-"""The verbs of writes that change no rows. Maintenance, such as VACUUM, is not among them."""
+"""The token of a pending transaction holds at most :data:`_TOKEN_BYTES` bytes and :data:`_STEPS`
+steps. The transaction's first write repeats all of those steps."""
+_SCHEMA_VERBS: Final = frozenset({"create", "alter", "drop", "pragma header"})
+"""The verbs of statements that change the schema or the file's header instead of rows. Maintenance,
+such as VACUUM, is not among them, because it must not create a database."""
 _NO_CHANGE: Final = msgspec.json.encode(Preview([], {}, schema=False, altered=[]))
-_HEADER: Final = [
+_EMPTINESS_CHECK: Final = [
     Statement(f"PRAGMA {name}", "pragma")
     for name in ("schema_version", "user_version", "application_id")
 ]
-"""A database is empty for as long as these all return 0."""
+"""The statements that show whether a database is still empty, in which case all of them return
+0."""
 _CONFLICT: Final = Failure(
     "conflict",
     "this transaction has read the database before it was created, and now gets other results: "
@@ -58,15 +62,17 @@ _CONFLICT: Final = Failure(
 
 
 class _Rehearsed(Struct, frozen=True, array_like=True):
-    """A step of a pending transaction, up to the statement that has failed."""
+    """One step of a pending transaction: its statements, up to and including one that has failed,
+    and a digest of their results."""
 
     statements: Annotated[list[Statement], Meta(min_length=1)]
     digest: bytes
 
 
 async def run(executor: Executor, call: Call, request: Request) -> Outcome:
-    """Run a request as :meth:`Executor.execute` does, but by the rules above if its database does
-    not exist and a write of this caller could create it. Raises :class:`ApiError`."""
+    """Run a request as :meth:`Executor.execute` does. If its database does not exist and the caller
+    may create it, the request is first tried on an empty file, and creates the database only if it
+    writes. Raises :class:`ApiError`."""
     session = "" if request.step is None else request.step.session
     if session.startswith(PENDING):
         return await _resume(executor, call, request, _steps_of(session))
@@ -79,8 +85,9 @@ async def run(executor: Executor, call: Call, request: Request) -> Outcome:
 async def after_failure(
     executor: Executor, call: Call, request: Request, problem: ApiError
 ) -> Outcome:
-    """Go on with a request for which :meth:`Executor.execute` has raised ``problem``. Raises that
-    again unless the rules above apply, and any other :class:`ApiError`."""
+    """Handle the ``problem`` that :meth:`Executor.execute` has raised for a request. If the
+    database does not exist and the caller may create it, continue as :func:`run` does. Otherwise
+    raise ``problem`` again. May also raise another :class:`ApiError`."""
     is_missing = problem.type == "no-such-database" and not call.doubt.exists
     if request.resumes or not (is_missing and _may_create(executor, call)):
         raise problem
@@ -98,7 +105,7 @@ async def _has_written(
     """Return whether a request has committed a change in its rehearsal, or has made one in a
     transaction that stays open. Only such a request creates its database."""
     verbs = [statement.verb for statement in request.statements]
-    if (lexer.DML | _DEFINING).isdisjoint(verbs):
+    if (lexer.DML | _SCHEMA_VERBS).isdisjoint(verbs):
         return False
     if rehearsed.preview not in (b"", _NO_CHANGE):
         return True
@@ -107,7 +114,7 @@ async def _has_written(
     if rehearsed.state.total_changes != request.state.total_changes:
         return True
     succeeded = len(rehearsed.results)
-    if _DEFINING.isdisjoint(verbs[:succeeded]):
+    if _SCHEMA_VERBS.isdisjoint(verbs[:succeeded]):
         return False
     # Only a commit shows whether a statement such as DROP TABLE IF EXISTS has changed anything.
     committing = replace(request, statements=[*request.statements[:succeeded], COMMIT])
@@ -120,7 +127,7 @@ async def _resume(
 ) -> Outcome:
     """Run a step of a pending transaction, whose database may exist by now."""
     if not request.statements:
-        return _answer(request, Outcome([], state=request.state), earlier)
+        return _complete_outcome(request, Outcome([], state=request.state), earlier)
     if not _may_create(executor, call):
         raise ApiError("forbidden", "another key or token has opened this session: use that one")
     verbs = {statement.verb for statement in request.statements}
@@ -137,7 +144,9 @@ async def _resume(
 async def _without_database(
     executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
 ) -> Outcome:
-    """Rehearse a request. Return that outcome, or create the database and run the request there."""
+    """Try a request as a dry run on an empty file. If it writes, create the database and run the
+    request there. Otherwise return the outcome of the dry run. ``earlier`` has the previous steps
+    of its pending transaction."""
     if call.never_creates:
         detail = f"the database {request.database!r} does not exist: `torpor create` creates it"
         raise ApiError("no-such-database", detail)
@@ -157,24 +166,26 @@ async def _without_database(
     if "create temp" in verbs[: len(outcome.results)]:
         raise _needs_database(request, "a temporary object")
     if not outcome.in_transaction:
-        return _answer(request, outcome, [])
+        return _complete_outcome(request, outcome, [])
 
     steps = [*earlier, _Rehearsed(request.statements[: len(outcome.results) + 1], _digest(outcome))]
-    if not (_fits(steps) or has_tables):
-        # All that the transaction has read stays true for as long as the database is empty.
-        summary = replace(request, statements=[*_control(steps), *_HEADER])
+    if not (_fits_in_token(steps) or has_tables):
+        # The steps do not fit into a token. Everything that the transaction has read stays true
+        # while the database is empty, so replace them with one step that checks just that.
+        summary = replace(request, statements=[*_control(steps), *_EMPTINESS_CHECK])
         digest = _digest(await _rehearse(executor, call, summary, []))
         steps = [_Rehearsed(summary.statements, digest)]
-    if not _fits(steps):
+    if not _fits_in_token(steps):
         raise _needs_database(request, "a transaction that reads this much")
-    return _answer(request, outcome, steps)
+    return _complete_outcome(request, outcome, steps)
 
 
 async def _rehearse(
     executor: Executor, call: Call, request: Request, control: list[Statement]
 ) -> Outcome:
-    """Return the outcome that a request would have on a new database, after the statements in
-    ``control``. The outcome also has a preview, unless the request was discarded as a whole."""
+    """Return the outcome that a request would have on a new database, after the BEGIN and savepoint
+    statements in ``control``. The outcome also has a preview of the changes, unless the request was
+    discarded as a whole."""
     statements = [*control, *request.statements]
     rehearsal = replace(request, statements=statements, step=None, key="", fetch=0)
     outcome = await executor.rehearse(call, rehearsal)
@@ -189,13 +200,13 @@ async def _rehearse(
 
 
 def _control(steps: list[_Rehearsed]) -> list[Statement]:
-    """Return the BEGIN and the savepoints of a pending transaction. Its other statements have left
-    nothing behind."""
+    """Return the BEGIN and savepoint statements of a pending transaction. They are enough to
+    restore its state, because its other statements have changed nothing."""
     statements = (statement for step in steps for statement in step.statements)
     return [statement for statement in statements if statement.verb in lexer.CONTROL]
 
 
-def _fits(steps: list[_Rehearsed]) -> bool:
+def _fits_in_token(steps: list[_Rehearsed]) -> bool:
     return len(steps) <= _STEPS and len(encode(steps)) <= _TOKEN_BYTES
 
 
@@ -217,8 +228,9 @@ async def _exists(executor: Executor, call: Call, name: str) -> bool:
     return True
 
 
-def _answer(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outcome:
-    """Complete the outcome of a step. ``steps`` are those of the transaction that stays pending."""
+def _complete_outcome(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outcome:
+    """Add the step's nonce to its outcome. If the transaction stays pending, also add the session
+    token that encodes its ``steps``."""
     assert request.step is not None
     outcome.nonce = request.step.nonce
     if steps and not request.step.close:
@@ -230,24 +242,27 @@ def _answer(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outc
 async def _on_database(
     executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
 ) -> Outcome:
-    """Repeat the ``earlier`` steps in a session of the real database, and run the request."""
+    """Repeat the ``earlier`` steps in a session of the real database, and run the request.
+    If a repeated step gives other results than before, return a conflict instead."""
     if request.step is None or not earlier:
         return await executor.execute(call, request)
 
     session = ""
     repeating = replace(call, writes=False)
-    for number, done in enumerate(earlier):
-        again = replace(request, statements=done.statements, step=Step(session, number), fetch=0)
-        outcome = await executor.execute(repeating, again)
+    for number, earlier_step in enumerate(earlier):
+        repetition = replace(
+            request, statements=earlier_step.statements, step=Step(session, number), fetch=0
+        )
+        outcome = await executor.execute(repeating, repetition)
         session = outcome.session or ""
-        if not session or _digest(outcome) != done.digest:
+        if not session or _digest(outcome) != earlier_step.digest:
             if session:
                 closing = replace(
                     request, statements=[], step=Step(session, number + 1, close=True)
                 )
                 with suppress(ApiError):  # The session then ends by its timeout.
                     await executor.execute(repeating, replace(closing, fetch=0))
-            return _answer(request, Outcome([], _CONFLICT, request.state), [])
+            return _complete_outcome(request, Outcome([], _CONFLICT, request.state), [])
     return await executor.execute(
         call, replace(request, step=replace(request.step, session=session))
     )

@@ -21,9 +21,9 @@ from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 _REF: Final = "#/components/schemas/{name}"
 _SQLITE: Final = "application/vnd.sqlite3"
 OF_CONNECTIONS: Final = ("too-large", "request-timeout")
-"""Problems that any request can end with."""
+"""The error types with which any request can fail, because of the limits of its connection."""
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
-"""Problem types of every endpoint that needs a key."""
+"""The error types that every endpoint which needs a key can return."""
 
 _ACCESS: Final = {
     "any": "any key or token",
@@ -50,7 +50,7 @@ _DOCS: Final = b"""<!doctype html>
 </html>
 """
 _START: Final = b"""
-// This release of Swagger UI knows OpenAPI 3.0: there a type that may be null is written otherwise.
+// This release of Swagger UI knows only OpenAPI 3.0, which writes nullable types differently.
 function older(part) {
   if (Array.isArray(part)) return part.map(older);
   if (part === null || typeof part !== "object") return part;
@@ -71,13 +71,15 @@ fetch("openapi.json").then((answer) => answer.json()).then((document) => {
 
 
 class Description:
-    """The document for these endpoints. It is made at the first request for it."""
+    """The OpenAPI document that describes ``endpoints``, and the pages that show it. The document
+    is built when it is first requested."""
 
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
         self._endpoints = endpoints
 
     def pages(self, bounds: Bounds) -> Iterable[Endpoint]:
-        """The endpoints that show the document. They need no key."""
+        """Yield the endpoints that serve the OpenAPI document and Swagger UI, and the redirect at
+        ``/``. They need no key."""
         yield Endpoint("/", ("GET",), "", self._root, bounds)
         yield Endpoint("/openapi.json", ("GET",), "", self._openapi, bounds)
         yield Endpoint("/docs", ("GET",), "", self._docs, bounds)
@@ -156,7 +158,8 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "description": "Press Authorize and paste your key. Then execute the examples from the "
             "top to the bottom: the first two make the database and the table for the others.\n\n"
             "The key decides the application. A request that names another one in "
-            "the header X-Torpor-Application is refused. An operator key names it there.",
+            "the header X-Torpor-Application is rejected. With an operator key, that header "
+            "chooses the application.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "paths": {_path(endpoint): _operations(endpoint) for endpoint in endpoints},
@@ -195,13 +198,14 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
         operation["parameters"] = parameters
     if method == "POST":
         operation["requestBody"] = {"required": True, "content": _content(endpoint)}
-    operation["responses"] = {"200": _answer(endpoint)} | _failures(endpoint)
+    operation["responses"] = {"200": _success_response(endpoint)} | _failures(endpoint)
     return operation
 
 
 def _has_parameters(endpoint: Endpoint) -> bool:
-    """Return whether the members of its type are described as query parameters. That is not needed
-    if there is only the name of a database."""
+    """Return whether the endpoint takes the members of its request type as query parameters, and
+    not in a JSON body. It is False if the only parameter is the database's name, which is described
+    separately."""
     has_body = "POST" in endpoint.methods and endpoint.file is not File.IN
     return not has_body and endpoint.takes not in (None, Named)
 
@@ -228,7 +232,7 @@ def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
             {
                 "name": "Idempotency-Key",
                 "in": "header",
-                "description": "With it, the request may be repeated: it has one effect.",
+                "description": "A request that is repeated with the same key takes effect once.",
                 "schema": {"type": "string", "pattern": "^[!-~]{1,128}$"},
             }
         )
@@ -242,19 +246,19 @@ def _content(endpoint: Endpoint) -> dict[str, Any]:
     return {"application/json": {"schema": _ref(endpoint.takes), "example": endpoint.example}}
 
 
-def _answer(endpoint: Endpoint) -> dict[str, Any]:
+def _success_response(endpoint: Endpoint) -> dict[str, Any]:
     headers = {"X-Request-Id": {"schema": {"type": "string"}}}
     if endpoint.file is File.OUT:
         content: dict[str, Any] = {_SQLITE: {"schema": {"type": "string", "format": "binary"}}}
     else:
         assert endpoint.gives is not None
         content = {"application/json": {"schema": _ref(endpoint.gives)}}
-    return {"description": "It is done.", "headers": headers, "content": content}
+    return {"description": "The request has succeeded.", "headers": headers, "content": content}
 
 
 def _failures(endpoint: Endpoint) -> dict[str, Any]:
-    """The descriptions of failures, by HTTP status, each with the problems that have this
-    status."""
+    """Return the OpenAPI descriptions of an endpoint's error responses, by HTTP status. Each lists
+    the error types that have that status."""
     kinds = sorted(
         {*endpoint.problems, *OF_CONNECTIONS, *(KEYED if endpoint.scope else ("internal-error",))}
     )

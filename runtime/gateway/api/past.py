@@ -1,8 +1,8 @@
-"""Provides the files for queries and exports with ``at``.
+"""Provides files with earlier states of a database, for queries and exports with ``at``.
 
-The gateway's own node builds them (:mod:`runtime.node.history.handlers.past`). They need the scope
-``admin``, because the past has deleted rows. The present of a hibernating database that has no
-sealed replica is read in the same way, and with any scope.
+The gateway's own node builds them (:mod:`runtime.node.history.handlers.past`). Reading them needs
+the scope ``admin``, because an earlier state contains rows that were deleted since. The current
+state of a hibernating database that has no sealed replica is read in the same way, with any scope.
 """
 
 from __future__ import annotations
@@ -26,47 +26,55 @@ from runtime.gateway.pool import files
 from runtime.gateway.pool.sandboxes import Source
 
 KEPT_S: Final = 10.0
-"""How long a worker keeps the file of a query with ``at``, for further queries of that position."""
+"""How long a worker caches the file with a database's earlier state after a query, so that further
+queries of the same state can reuse it."""
 
 
 @define(eq=False)
-class _Kept:
-    """A past state, in a file that has no name and lives as long as ``source``."""
+class _CachedState:
+    """A cached earlier state of a database. Its file is unlinked, and stays open for as long as
+    ``source`` is referenced."""
 
     state: tuple[str, str]
-    """The incarnation and the position."""
+    """Identifies the state: the database's incarnation, and the position in its history."""
     source: Source
     expiry: asyncio.TimerHandle
 
 
 @define(eq=False)
 class Past:
-    """The past states that one worker reads."""
+    """Gets files with earlier states of databases from the node, and caches the last one of each
+    application."""
 
     management: Management
-    _kept: dict[str, _Kept] = field(factory=dict[str, _Kept], init=False)
+    _cached: dict[str, _CachedState] = field(factory=dict[str, _CachedState], init=False)
     """The past state that was last queried, for each application."""
-    _present: weakref.WeakValueDictionary[Tenant, asyncio.Lock] = field(
+    _present_locks: weakref.WeakValueDictionary[Tenant, asyncio.Lock] = field(
         factory=weakref.WeakValueDictionary[Tenant, asyncio.Lock], init=False
     )
-    """A database's reads of the present take turns, so that they share one file."""
+    """A lock for each database. Concurrent calls of :meth:`present` take it in turn, so that they
+    share one file instead of each building its own."""
 
     async def resolve(self, call: Call, name: str, at: str) -> operations.Resolved:
-        """Return the position that ``at`` names. Raises :class:`ApiError`."""
-        given = operations.Resolve(name, at)
-        body = await self.management.on_database(operations.RESOLVE, call, given)
+        """Have the node resolve ``at``, such as a time or a bookmark, to a position in the
+        database's history. Raises :class:`ApiError`."""
+        arguments = operations.Resolve(name, at)
+        body = await self.management.on_database(operations.RESOLVE, call, arguments)
         return msgspec.json.decode(body, type=operations.Resolved)
 
     async def _materialized(self, call: Call, name: str, at: str, incarnation: str = "") -> Path:
         """Have the node build a file with a past state, and return its path. The caller must delete
         the file."""
-        given = operations.Materialize(name, at)
-        body = await self.management.on_database(operations.MATERIALIZE, call, given, incarnation)
+        arguments = operations.Materialize(name, at)
+        body = await self.management.on_database(
+            operations.MATERIALIZE, call, arguments, incarnation
+        )
         return Path(msgspec.json.decode(body, type=operations.PastFile).path)
 
     async def file(self, call: Call, name: str, at: str, incarnation: str) -> Source:
-        """Return a past state in a file that has no name, and lives as long as the result. The
-        caller must have checked the scope. Raises :class:`ApiError`."""
+        """Return the database's state at ``at`` as an unlinked file, which stays open for as long
+        as the result is referenced. The caller must have checked the key's scope. Raises
+        :class:`ApiError`."""
         return _unlinked(await self._materialized(call, name, at, incarnation))
 
     async def exported(self, call: Call, name: str, at: str) -> BinaryIO:
@@ -85,25 +93,26 @@ class Past:
         return await self._source(call, name, await self.resolve(call, name, at))
 
     async def present(self, call: Call, name: str) -> Source:
-        """Return a file with every acknowledged write of a database, without waking it. Raises
+        """Return a file with the current state of a hibernating database, including every
+        acknowledged write. The file is built from history, without waking the database. Raises
         :class:`ApiError`."""
-        lock = self._present.setdefault((call.app, name), asyncio.Lock())
+        lock = self._present_locks.setdefault((call.app, name), asyncio.Lock())
         async with lock:
             body = await self.management.on_database(operations.PRESENT, call, Named(name))
-            found = msgspec.json.decode(body, type=operations.Resolved)
-            return await self._source(call, name, found)
+            resolved = msgspec.json.decode(body, type=operations.Resolved)
+            return await self._source(call, name, resolved)
 
-    async def _source(self, call: Call, name: str, found: operations.Resolved) -> Source:
-        state = found.id, found.position
-        kept = self._kept.get(call.app)
+    async def _source(self, call: Call, name: str, resolved: operations.Resolved) -> Source:
+        state = resolved.id, resolved.position
+        kept = self._cached.get(call.app)
         if kept is not None and kept.state == state:
             source = kept.source
         else:
-            source = await self.file(call, name, found.position, found.id)
-        if (kept := self._kept.get(call.app)) is not None:
+            source = await self.file(call, name, resolved.position, resolved.id)
+        if (kept := self._cached.get(call.app)) is not None:
             kept.expiry.cancel()
-        expiry = asyncio.get_running_loop().call_later(KEPT_S, self._kept.pop, call.app)
-        self._kept[call.app] = _Kept(state, source, expiry)
+        expiry = asyncio.get_running_loop().call_later(KEPT_S, self._cached.pop, call.app)
+        self._cached[call.app] = _CachedState(state, source, expiry)
         return source
 
 
@@ -118,7 +127,8 @@ def _unlinked(path: Path) -> Source:
 
 def _require_admin(call: Call) -> None:
     if not call.caller.may("admin"):
-        detail = (
-            f"this key has the scope {call.caller.scope}, but history has deleted rows, so it needs"
+        raise ApiError(
+            "forbidden",
+            f"this key has the scope {call.caller.scope}, but an earlier state may contain deleted "
+            "rows, so reading it needs admin",
         )
-        raise ApiError("forbidden", f"{detail} admin")

@@ -96,10 +96,10 @@ class _TokenBody(_Strict, frozen=True):
 @frozen
 class _Request:
     call: Call
-    """The call with the request's body. Calls that are derived from it share its audit entries and
-    its charge to the rate limit."""
+    """The call that holds the request's body. The calls to Torpor's own endpoints are derived from
+    it, and share its audit entries and its charge to the rate limit."""
     name: str
-    """The database or group in the path."""
+    """The name of the database or group in the URL's path, or an empty string if there is none."""
     query: bytes
     """The query parameters, as JSON."""
     host: bytes
@@ -180,14 +180,14 @@ class Platform:
         if (group := bodies.parameters(request.query, _Filter).group) != GROUP:
             detail = f"Torpor cannot list the group {group[:64]!r}: all databases are in {GROUP!r}"
             raise ApiError("bad-request", detail)
-        found: list[dict[str, Any]] = []
+        databases: list[dict[str, Any]] = []
         cursor: str | None = ""
         while cursor is not None:
             page = await self._run(
                 request, "admin/database/list", app=request.call.app, cursor=cursor
             )
-            found += [
-                self._shown(
+            databases += [
+                self._in_turso_format(
                     request,
                     database["name"],
                     database["incarnation"],
@@ -196,23 +196,28 @@ class Platform:
                 for database in page["items"]
             ]
             cursor = page["next_cursor"]
-        return {"databases": found}
+        return {"databases": databases}
 
     async def _get(self, request: _Request) -> object:
         info = await self._run(request, "info", database=request.name)
-        return {"database": self._shown(request, request.name, info["id"], info["hibernating"])}
+        return {
+            "database": self._in_turso_format(
+                request, request.name, info["id"], info["hibernating"]
+            )
+        }
 
     async def _usage(self, request: _Request) -> object:
         """Report a database's size. Torpor does not count the rows that were read or written, so
         the response has no such members."""
-        id_, listed = await self._listed(request)
+        id_, listed = await self._id_and_listing_row(request)
         if listed is None or listed["size"] is None:
             raise ApiError("unavailable", "no member has reported the size yet: retry")
         usage = {"storage_bytes": listed["size"]}
         return {"database": {"uuid": id_, "instances": [], "usage": usage, "total": usage}}
 
-    async def _listed(self, request: _Request) -> tuple[str, dict[str, Any] | None]:
-        """Return the id of the request's database, and its row of the listing if it has one."""
+    async def _id_and_listing_row(self, request: _Request) -> tuple[str, dict[str, Any] | None]:
+        """Return the id of the request's database, and its row from ``admin/database/list``, or
+        None if that listing lacks it."""
         info = await self._run(request, "info", database=request.name)
         page = await self._run(
             request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
@@ -228,8 +233,8 @@ class Platform:
         _host_of(request)
         if body.is_schema:
             raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
-        limit = self._bytes(body.size_limit)
-        created = await self._created(request, name, seed)
+        limit = self._parse_size_limit(body.size_limit)
+        created = await self._create_or_fork(request, name, seed)
         if limit:
             try:
                 await self._set_max_size(request, name, limit)
@@ -238,24 +243,28 @@ class Platform:
                 raise ApiError(problem.type, detail, may_have_committed=True) from None
         return created
 
-    async def _created(self, request: _Request, name: str, seed: _Seed | None) -> object:
-        if seed is not None and seed.type != "database_upload":  # its file follows in v1/upload
+    async def _create_or_fork(self, request: _Request, name: str, seed: _Seed | None) -> object:
+        # With a seed of type database_upload, the database is created empty, and the client sends
+        # its file to v1/upload afterwards.
+        if seed is not None and seed.type != "database_upload":
             if seed.type != "database" or seed.url:
                 detail = "only seeds of type database and database_upload are supported"
                 raise ApiError("bad-request", f"{detail}: for a file, use `torpor import`")
             at = seed.timestamp or NOW
             forked = await self._run(request, "fork", database=seed.name, name=name, at=at)
-            return {"database": self._shown(request, name, forked["id"], True)}
+            return {"database": self._in_turso_format(request, name, forked["id"], True)}
         # Do not use the `create` endpoint, which also succeeds if the name exists. Two tenants
         # would then share one database.
         request.call.audit("create", name=name)
         call = msgspec.structs.replace(self._call(request, "create", b""), caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": request.call.app, "name": name})
         created = await self._queues.operate(CREATE_NEW, call, arguments)
-        return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
+        return {
+            "database": self._in_turso_format(request, name, orjson.loads(created)["id"], False)
+        }
 
     async def _configuration(self, request: _Request) -> object:
-        _, listed = await self._listed(request)
+        _, listed = await self._id_and_listing_row(request)
         return {"size_limit": str(0 if listed is None else listed["max_size"])} | dict.fromkeys(
             ("allow_attach", "block_reads", "block_writes", "delete_protection"), False
         )
@@ -266,22 +275,22 @@ class Platform:
         body = bodies.decode(request.call.body, _Configuration)
         if body.size_limit is None:
             return before
-        await self._set_max_size(request, request.name, self._bytes(body.size_limit))
+        await self._set_max_size(request, request.name, self._parse_size_limit(body.size_limit))
         return await self._configuration(request)
 
     async def _set_max_size(self, request: _Request, name: str, size: int) -> None:
         app = request.call.app
         await self._run(request, "admin/database/set", app=app, name=name, max_size=size)
 
-    def _bytes(self, size_limit: str) -> int:
-        """Parse a ``size_limit``, such as ``256mb``. Returns 0 for an empty one. Raises
-        :class:`ApiError`."""
-        if (found := _SIZE.fullmatch(size_limit.lower() or "0")) is None:
+    def _parse_size_limit(self, size_limit: str) -> int:
+        """Convert a ``size_limit``, such as ``256mb``, to bytes. Returns 0 for an empty string.
+        Raises :class:`ApiError` if it is malformed, or exceeds ``database.max_size``."""
+        if (match := _SIZE.fullmatch(size_limit.lower() or "0")) is None:
             raise ApiError("bad-request", "size_limit must be a size such as 1000000 or 256mb")
-        base = 1024 if found["binary"] else 1000
-        size = int(float(found["number"]) * base ** " kmgt".index(found["prefix"] or " "))
-        if 0 < (most := self._config.import_bytes) < size:
-            detail = f"no database may hold more than {most} bytes (database.max_size)"
+        base = 1024 if match["binary"] else 1000
+        size = int(float(match["number"]) * base ** " kmgt".index(match["prefix"] or " "))
+        if 0 < (max_size := self._config.import_bytes) < size:
+            detail = f"no database may hold more than {max_size} bytes (database.max_size)"
             raise ApiError("bad-request", detail)
         return size
 
@@ -292,13 +301,15 @@ class Platform:
         await self._run(request, "drop", database=request.name, id=info["id"])
         return {"database": request.name}
 
-    def _shown(self, request: _Request, name: str, id_: str, sleeping: bool) -> dict[str, Any]:
+    def _in_turso_format(
+        self, request: _Request, name: str, id_: str, sleeping: bool
+    ) -> dict[str, Any]:
         """Describe a database in Turso's format. ``Hostname`` is what a client puts after
         ``libsql://``."""
         host = _host_of(request)
         domain = self._config.domain
         hostname = f"{host[0].decode()}/db/{name}/"
-        if domain and "_" not in name:  # certificates do not cover such a label
+        if domain and "_" not in name:  # TLS certificates do not cover names with an underscore.
             hostname = f"{name}.{domain}{(host[1] or b'').decode()}"
         return {
             "Name": name,
@@ -334,7 +345,8 @@ class Platform:
 
 @frozen
 class _Resource:
-    """The ASGI application of one path."""
+    """The ASGI application that serves one path of Turso's Platform API. ``handlers`` has a
+    function for each HTTP method."""
 
     handlers: Mapping[str, _Handler]
     config: WorkerConfig

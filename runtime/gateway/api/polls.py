@@ -1,9 +1,9 @@
 """Passes the long polls of a worker to its node.
 
-Followers at one cursor send the same poll, so the node gets it once, and they share its response. A
-follower that joins a poll gets an empty response when the wait of the first one is over. A poll
-ends within a second of its client's leaving, or of the revocation of its credential. The node stops
-waiting when the last client has gone.
+Clients that follow a database's changes from the same cursor send identical polls. The node gets
+such a poll only once, and the clients share its response. A client that joins a running poll gets
+an empty response when the first client's wait is over. A client's poll ends within a second after
+it disconnects, or its credential is revoked. The node stops waiting when the last client has gone.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class _Poll:
 
 
 class Polls:
-    """The long polls of one worker."""
+    """Passes the long polls of one worker to its node, and merges identical polls into one
+    request."""
 
     def __init__(self, queues: Queues) -> None:
         self._queues = queues
@@ -41,16 +42,20 @@ class Polls:
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
-        """Return the body of the node's response. Raises :class:`ApiError`."""
-        given = orjson.loads(arguments)
-        # A request that does not wait must see all writes before it, so it cannot join another.
-        if not (given.get("wait") and (given.get("after") or given.get("since"))):
+        """Have the node run an operation that may wait for changes, and return the body of its
+        response. If an identical poll is already waiting, share its response. Raises
+        :class:`ApiError`."""
+        options = orjson.loads(arguments)
+        # A request that does not wait must see all writes that precede it, so it cannot share the
+        # response of a poll that began earlier.
+        if not (options.get("wait") and (options.get("after") or options.get("since"))):
             return await self._queues.operate(operation, call, arguments)
         call.check()
         loop = asyncio.get_running_loop()
         key = (operation.name, arguments, call.caller.who)
         if (poll := self._polls.get(key)) is None:
-            # The poll outlives the credential of its first call. Each call checks its own.
+            # The shared poll must go on if the credential of its first caller is revoked. `_sweep`
+            # checks the credential of each waiting call instead.
             shared = replace(call, caller=call.caller.unchecked())
             task = loop.create_task(self._queues.operate(operation, shared, arguments))
             poll = self._polls[key] = _Poll(task)
@@ -74,8 +79,12 @@ class Polls:
             return
         error = task.exception()
         for answer in poll.waiters:
-            if not answer.done():
-                answer.set_exception(error) if error else answer.set_result(task.result())
+            if answer.done():
+                continue
+            if error:
+                answer.set_exception(error)
+            else:
+                answer.set_result(task.result())
 
     def _sweep(self) -> None:
         loop = asyncio.get_running_loop()

@@ -1,13 +1,12 @@
 """The endpoints of a revert, which undoes one request as an ordinary write.
 
-A revert runs in the worker that has its database's writer. That passes the log and past states from
-its own node (:mod:`runtime.node.changes.feed`) to a sandbox
+A revert runs in the worker that writes to its database. That worker passes the log and past states
+from its own node (:mod:`runtime.node.changes.feed`) to a sandbox
 (:mod:`runtime.sandbox.session.revert`), so no rows travel between nodes. Other clients go on
 writing meanwhile. The write lock is taken only at the end, for the last few entries of the log and
 the write itself.
 
-See ``specs/design/history.md#reverts``.
-"""
+See ``specs/design/history.md#reverts``."""
 
 from __future__ import annotations
 
@@ -50,17 +49,19 @@ _NOT_STORED: Final = Failure("conflict", "the idempotency key is new")
 
 @define(eq=False)
 class Reverts:
-    """The reverts of one worker. The coroutines raise :class:`ApiError`."""
+    """Runs the reverts of one worker. A revert undoes one earlier write request, and keeps all
+    later ones. The coroutines raise :class:`ApiError`."""
 
     _router: Router
     _sandboxes: Sandboxes
     _past: Past
     _running: dict[str, _Revert] = field(factory=dict[str, "_Revert"], init=False)
-    """By the incarnations of their databases. Each has one revert at a time, which bounds the files
-    of its past states."""
+    """The running reverts, by the incarnation of their database. A database has only one revert at
+    a time, which bounds the number of files with its past states."""
 
     async def run(self, call: Call) -> bytes:
-        """Revert a request for a client."""
+        """Answer the endpoint ``revert``: undo the earlier write that the body names, and return
+        the JSON response."""
         body = bodies.decode(call.body, bodies.Revert)
         name = checked(call, body.database)
         key = "" if body.dry_run else call.idempotency_key
@@ -74,12 +75,14 @@ class Reverts:
         return msgspec.json.encode(await self.serve(replace(call, writes=not body.dry_run), work))
 
     async def progress(self, call: Call) -> bytes:
-        """Tell a client what the revert of a database is doing."""
+        """Answer the endpoint ``revert-progress`` with a description of what the database's running
+        revert is doing, which is empty if none is running."""
         name = checked(call, bodies.parameters(call.body, bodies.Named).database)
         return msgspec.json.encode({"doing": await self.serve(call, RevertProgress(name))})
 
     async def serve(self, call: Call, work: Revert | RevertProgress) -> Reverted | str:
-        """Run work wherever the database's writer is."""
+        """Run a revert, or query its progress, in the worker that writes to the database. The call
+        is forwarded if that is another worker."""
         if isinstance(work, Revert):
             return await self._router.run(call, work, "writer", self._revert)
         return await self._router.run(call, work, "writer", self._progress)
@@ -115,7 +118,8 @@ class Reverts:
 
 
 class _Revert:
-    """One attempt. Its coroutines raise :class:`ApiError`, :class:`Retry` and :class:`Crashed`."""
+    """One attempt to run a revert, in the worker that writes to its database. Its coroutines raise
+    :class:`ApiError`, :class:`Retry` and :class:`Crashed`."""
 
     _sandbox: Sandbox
 
@@ -126,10 +130,10 @@ class _Revert:
         self._local = local
         self._permit = permit
         self.doing = "reading the log"
-        """What it is doing, for people."""
+        """A human-readable description of the revert's current step."""
         self.ended = asyncio.Event()
         self._page = LogPage([], 0, more=False, cursor=None)
-        """The last page of the log."""
+        """The page of the database's change log that was most recently fetched from the node."""
         self._target = ""
         self._later_writes = -1
         self._is_open = False
@@ -164,14 +168,17 @@ class _Revert:
                 self.doing = f"replicating {reverted.rows} rows"
                 keys = [writer.key(work.key, digest, _outcome(reverted))] if work.key else []
                 effect = effect_of(reply, 0)
-                about = origin(call, [statement], effect)
-                await writer.commit(call, self._permit, reply.changes, keys, [about], effect=effect)
+                write_origin = origin(call, [statement], effect)
+                await writer.commit(
+                    call, self._permit, reply.changes, keys, [write_origin], effect=effect
+                )
             return reverted
         finally:
             writer.release()
 
     async def _apply(self, position: WriterState) -> Reply:
-        """Put the rows back, under the write lock. The sandbox must first know all batches."""
+        """Have the sandbox restore the reverted rows, while the write lock is held. If batches were
+        written since the revert was planned, the sandbox is given those first."""
         if self._page.batches < position.batches:
             await self._read_log()
             await self._plan(position.batches)
@@ -181,15 +188,18 @@ class _Revert:
 
     async def _read_log(self) -> None:
         work = self._work
-        given = operations.LogFrom(work.database, work.position, work.request, self._page.cursor)
+        arguments = operations.LogFrom(
+            work.database, work.position, work.request, self._page.cursor
+        )
         body = await self._past.management.on_database(
-            operations.LOG, self._call, given, self._permit.incarnation
+            operations.LOG, self._call, arguments, self._permit.incarnation
         )
         self._page = msgspec.json.decode(body, type=LogPage)
 
     async def _plan(self, batches: int) -> None:
-        """Give the sandbox the log from the last page on, through at least so many batches, and
-        the past states that it requests."""
+        """Pass the change log to the sandbox, beginning with the page that was fetched last, until
+        it covers at least ``batches`` batches. Then give the sandbox the states before and after
+        each large write that it has to compare."""
         while True:
             page = self._page
             last = not page.more and page.batches >= batches
@@ -231,7 +241,8 @@ class _Revert:
         call.check()
         request = Request([Statement("", lexer.REVERT, [step])], key=self._work.key)
         restrict(request, call)
-        mode, self._is_open = "resume" if self._is_open else "open", True
+        mode = "resume" if self._is_open else "open"
+        self._is_open = True
         job = SandboxJob(replica.source.name, [request], lock, 0, mode, past=bool(past))
         stages = None if lock is None else self._local.writer.stages
         return replica.unless_damaged(
@@ -240,7 +251,8 @@ class _Revert:
 
 
 def _result(reply: Reply, kind: type[T]) -> T:
-    """Decode the result of a step. Raises its error as :class:`ApiError`, or :class:`Crashed`."""
+    """Decode the sandbox's reply to one step of a revert as ``kind``. Raises :class:`ApiError` if
+    the step has failed, and :class:`Crashed` if the reply is malformed."""
     outcome = reply.outcomes[0]
     statements.check((), outcome)
     try:
@@ -250,16 +262,17 @@ def _result(reply: Reply, kind: type[T]) -> T:
 
 
 def _outcome(reverted: Reverted) -> Outcome:
-    """Return the outcome to store with an idempotency key. Its rows are left out if they are
-    many."""
+    """Convert a revert's result into the outcome that is stored with its idempotency key. The list
+    of skipped rows goes into ``Result.rows``, which is not stored if it is large."""
     counts = msgspec.to_builtins(reverted)
     rows = {"skipped": counts.pop("skipped")}
-    counts["rows_affected"] = counts.pop("rows")  # Torpor 0.3.0 has stored only this.
+    counts["rows_affected"] = counts.pop("rows")  # Torpor 0.3.0 stored only this member.
     return Outcome([Result(*(msgspec.json.encode(part)[1:-1] for part in (counts, rows)))])
 
 
 def _repeated(outcome: Outcome, request_id: str) -> Reverted:
-    """Undo :func:`_outcome`. Raises :class:`ApiError` if the key was used for another request."""
+    """Rebuild a revert's result from the outcome that was stored with its idempotency key (see
+    :func:`_outcome`). Raises :class:`ApiError` if the key was used for another request."""
     statements.check((), outcome)
     members = msgspec.json.decode(outcome.results[0].json())
     members |= {"rows": members["rows_affected"], "request": request_id, "repeated": True}

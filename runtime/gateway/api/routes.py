@@ -24,25 +24,28 @@ _SELECT: Final = "SELECT * FROM notes"
 
 
 def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tuple[Endpoint, ...]:
-    """Return all endpoints that need a key, in the order of ``/docs`` (R25). Sent from top to
-    bottom, the examples before the management API leave only the imported database and, for a
-    while, the fork behind. ``imports`` is the pool of concurrent imports."""
+    """Return all endpoints that need a key, in the order in which ``/docs`` shows them (R25).
+    ``imports`` is the pool that limits concurrent imports.
+
+    The order matters, because a user can run the examples from top to bottom. Those before the
+    management API then leave nothing behind but the imported database and, for a while, the
+    fork."""
     config = sql.config
     management = sql.past.management
-    json = Bounds(config.query_timeout_s, config.body_bytes)
-    several = Bounds(config.transaction_timeout_s, config.body_bytes)
-    out = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)
-    into = Bounds(config.transfer_timeout_s, config.body_bytes, imports)
-    write = (*DATABASE, *SQL, "may-have-committed")
-    key = "idempotency-key-reused"
-    definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
+    query_bounds = Bounds(config.query_timeout_s, config.body_bytes)
+    transaction_bounds = Bounds(config.transaction_timeout_s, config.body_bytes)
+    export_bounds = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)
+    import_bounds = Bounds(config.transfer_timeout_s, config.body_bytes, imports)
+    write_problems = (*DATABASE, *SQL, "may-have-committed")
+    key_reused = "idempotency-key-reused"
+    ddl_problems = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key_reused)
     return (
         Endpoint(
             "create",
             ("POST",),
             "write" if config.writes_create else "admin",
             sql.create,
-            json,
+            query_bounds,
             bodies.Named,
             bodies.Success,
             problems=DATABASE,
@@ -55,12 +58,12 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "write",
             sql.create_table,
-            json,
+            query_bounds,
             bodies.CreateTable,
             bodies.Affected,
             writes=True,
             keyed=True,
-            problems=definition,
+            problems=ddl_problems,
             summary="Create a table",
             example=_EXAMPLE | {"schema": _CREATE},
         ),
@@ -69,13 +72,13 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "read",
             sql.sql,
-            json,
+            query_bounds,
             bodies.Sql,
             bodies.Answered,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, key, "not-in-history", "hibernating"),
-            summary="Any statement",
+            problems=(*write_problems, *ROWS, key_reused, "not-in-history", "hibernating"),
+            summary="Run any statement",
             example=_EXAMPLE | _INSERT | {"sql": f"{_INSERT['sql']} RETURNING *"},
         ),
         Endpoint(
@@ -83,11 +86,11 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "read",
             sql.query,
-            json,
+            query_bounds,
             bodies.Query,
             bodies.Rows,
             problems=(*PAST, *SQL, *ROWS, "wrong-endpoint", "hibernating"),
-            summary="Read",
+            summary="Run a statement that reads",
             example=_EXAMPLE | {"sql": _SELECT},
         ),
         Endpoint(
@@ -95,13 +98,13 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "write",
             sql.exec,
-            json,
+            query_bounds,
             bodies.Exec,
             bodies.Executed,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, "wrong-endpoint", key),
-            summary="Write",
+            problems=(*write_problems, *ROWS, "wrong-endpoint", key_reused),
+            summary="Run a statement that writes",
             example=_EXAMPLE | _INSERT,
         ),
         Endpoint(
@@ -109,13 +112,13 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "read",
             sql.transaction,
-            several,
+            transaction_bounds,
             bodies.Transaction,
             bodies.Done,
             writes=True,
             keyed=True,
-            problems=(*write, *ROWS, key),
-            summary="Several statements, all or nothing",
+            problems=(*write_problems, *ROWS, key_reused),
+            summary="Run several statements in one transaction",
             example=_EXAMPLE | {"queries": [_INSERT, _SELECT]},
         ),
         Endpoint(
@@ -123,13 +126,13 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "read",
             partial(sessions.session, sql),
-            json,
+            query_bounds,
             bodies.SessionStep,
             bodies.SessionAnswer,
             keyed=None,
-            problems=(*write, *ROWS, "transaction-gone", "conflict"),
-            summary="Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, "
-            "cursors",
+            problems=(*write_problems, *ROWS, "transaction-gone", "conflict"),
+            summary="Run statements as on an SQLite connection, with BEGIN and COMMIT, pragmas, "
+            "temporary tables and cursors",
             example=_EXAMPLE | {"queries": ["BEGIN IMMEDIATE", _INSERT, "COMMIT"]},
         ),
         Endpoint(
@@ -137,7 +140,7 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("GET", "POST"),
             "read",
             sql.settings,
-            json,
+            query_bounds,
             bodies.Settings,
             bodies.Configured,
             problems=(*DATABASE, "conflict", "may-have-committed"),
@@ -149,11 +152,11 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("GET", "POST"),
             "read",
             sql.schema,
-            json,
+            query_bounds,
             bodies.Named,
             bodies.Schema,
             problems=(*DATABASE, *SQL, *ROWS),
-            summary="The tables of a database",
+            summary="List the tables of a database",
             example=_EXAMPLE,
         ),
         Endpoint(
@@ -161,22 +164,22 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("GET",),
             "read",
             sql.databases,
-            json,
+            query_bounds,
             bodies.Listing,
             bodies.Databases,
             problems=("bad-request", "busy", "stopping", "query-timeout"),
-            summary="The databases that the key opens",
+            summary="List the databases that the key opens",
         ),
         Endpoint(
             "info",
             ("GET",),
             "read",
             sql.info,
-            json,
+            query_bounds,
             bodies.Named,
             bodies.Info,
             problems=DIRECTORY,
-            summary="The id of a database, and whether it hibernates",
+            summary="Get the id of a database, and whether it is hibernating",
             example=_EXAMPLE,
         ),
         *tokens.table(),
@@ -185,11 +188,11 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("GET",),
             "read",
             sql.exports.run,
-            out,
+            export_bounds,
             bodies.Export,
             file=File.OUT,
             problems=PAST,
-            summary="The database as an SQLite file",
+            summary="Download a database as an SQLite file",
             example=_EXAMPLE,
         ),
         Endpoint(
@@ -197,7 +200,7 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "admin",
             Imports(sql).run,
-            into,
+            import_bounds,
             bodies.Import,
             bodies.Imported,
             writes=True,
@@ -223,7 +226,7 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             Reverted,
             writes=True,
             keyed=True,
-            problems=(*write, key, "not-in-history", "conflict", "rejected"),
+            problems=(*write_problems, key_reused, "not-in-history", "conflict", "rejected"),
             summary="Undo one write, and keep all later ones",
             example=_EXAMPLE | {"position": "1.1", "dry_run": True},
         ),
@@ -232,11 +235,11 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("GET",),
             "admin",
             sql.reverts.progress,
-            json,
+            query_bounds,
             bodies.Named,
             bodies.Progress,
             problems=DATABASE,
-            summary="What a long revert is doing",
+            summary="Show the progress of a running revert",
             example=_EXAMPLE,
         ),
         *management.database_endpoints(),
@@ -245,12 +248,12 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "write",
             sql.drop_table,
-            json,
+            query_bounds,
             bodies.DropTable,
             bodies.Affected,
             writes=True,
             keyed=True,
-            problems=definition,
+            problems=ddl_problems,
             summary="Drop a table",
             example=_EXAMPLE | {"table_name": "notes"},
         ),
@@ -259,7 +262,7 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             ("POST",),
             "admin",
             sql.drop,
-            json,
+            query_bounds,
             bodies.Drop,
             bodies.Success,
             keyed=None,

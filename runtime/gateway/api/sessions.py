@@ -1,8 +1,9 @@
-"""The dialect of ``/v1/database/session`` (R21).
+"""The endpoint ``/v1/database/session`` (R21).
 
-A session is an SQLite connection: its client sends BEGIN and COMMIT as SQL. While it holds nothing
-on a node, its steps are ordinary requests that bring their state. Later steps may be sent to any
-gateway. They find their session by its token.
+A session behaves as an SQLite connection: its client sends BEGIN and COMMIT as SQL. Each request of
+a session is called a *step*. While the session has no transaction, cursor or temporary object on a
+node, its steps are ordinary requests that carry the connection's state with them. Otherwise the
+session has a token, by which a later step finds it from any gateway.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ object."""
 
 
 async def session(sql: Handlers, call: Call) -> bytes:
-    """Answer one step. Raises :class:`ApiError`."""
+    """Run one request (a *step*) of a session, and return the JSON response. Raises
+    :class:`ApiError`."""
     body = bodies.decode(call.body, bodies.SessionStep)
     request = await _request_of(sql, call, body)
     if body.session is None and not request.statements:
@@ -38,12 +40,15 @@ async def session(sql: Handlers, call: Call) -> bytes:
     if body.missing_is_empty or body.session is not None or writes(request.statements):
         run = partial(missing.run, sql.executor)
     if body.session is None:
-        pages = bool(body.fetch) and request.statements[-1].verb in lexer.READS
-        holds = not _HOLDING.isdisjoint(map(verb_of, request.statements))
-        if not holds and not (pages and call.writes):
+        is_paged = bool(body.fetch) and request.statements[-1].verb in lexer.READS
+        may_hold_state = not _HOLDING.isdisjoint(map(verb_of, request.statements))
+        if not may_hold_state and not (is_paged and call.writes):
             outcome = await run(call, request)
-            if not (pages and outcome.error is not None and outcome.error.limit in RESULT_LIMITS):
-                return _response_of(call, request, outcome)  # otherwise it needs a cursor
+            if not (
+                is_paged and outcome.error is not None and outcome.error.limit in RESULT_LIMITS
+            ):
+                return _response_of(call, request, outcome)
+            # The result is too large for one response, so run the step again with a cursor.
     request.step = Step(body.session or "", body.n, close=body.close)
     return _response_of(call, request, await run(call, request))
 
@@ -89,7 +94,8 @@ def _response_of(call: Call, request: Request, outcome: Outcome) -> bytes:
 
 
 def _may_commit(parsed: list[Statement], resumed: bool) -> bool:
-    """Whether a step of a session may change its database."""
+    """Return whether these statements may commit a change to the database. ``resumed`` says that
+    they continue an existing session, which may have an open transaction."""
     verbs = [*map(verb_of, parsed)]
     ends = "commit" in verbs or "release" in verbs
     if resumed:

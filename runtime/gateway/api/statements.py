@@ -1,4 +1,5 @@
-"""What the dialects share: texts become statements, and an outcome becomes a response."""
+"""The code that all SQL endpoints share. It splits a client's SQL texts into statements, and
+converts the outcome of running them into a JSON response or an error."""
 
 from __future__ import annotations
 
@@ -23,7 +24,8 @@ from runtime.gateway.callers.scheduler import Scheduler
 BEGIN: Final = Statement("BEGIN", "begin")
 COMMIT: Final = Statement("COMMIT", "commit")
 PER_TEXT: Final = 20
-"""A request may have this many statements for each text that it may have."""
+"""A request may have at most this many times ``gateway.max_statements`` statements in all. That
+setting limits the number of SQL texts, each of which may be a script of several statements."""
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
 """An SQL text and its arguments, in the form that they have in the request's body."""
@@ -59,7 +61,7 @@ async def parse(
     :class:`ApiError` if the texts exceed a limit."""
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
-    for entry, (sql, given) in enumerate(texts):
+    for entry, (sql, arguments) in enumerate(texts):
         if entry:
             await scheduler.yield_if_large(call.ticket.tenant, call.body)
         if is_longer(sql, config.sql_bytes):
@@ -69,13 +71,15 @@ async def parse(
                 "send large values as arguments",
                 limit="sql",
             )
-        if given and len(given) > PARAMETERS:
-            detail = f"the statement has {len(given)} arguments; at most {PARAMETERS} are allowed"
+        if arguments and len(arguments) > PARAMETERS:
+            detail = (
+                f"the statement has {len(arguments)} arguments; at most {PARAMETERS} are allowed"
+            )
             raise ApiError("too-large", detail, limit="parameters")
-        if isinstance(given, dict):
-            args = {name: _value(value) for name, value in given.items()}
+        if isinstance(arguments, dict):
+            args = {name: _value(value) for name, value in arguments.items()}
         else:
-            args = given and [*map(_value, given)]
+            args = arguments and [*map(_value, arguments)]
         parts = lexer.split(sql, limit)
         if len(statements) + len(parts) > limit:
             raise ApiError(
@@ -92,24 +96,26 @@ async def parse(
 
 
 def is_longer(sql: str, limit: int) -> bool:
-    """Whether a text has more bytes than this. A short one is not encoded to find out."""
+    """Return whether ``sql`` has more than ``limit`` bytes in UTF-8. A text that is too short to
+    exceed the limit is not encoded."""
     return 4 * len(sql) > limit and len(sql.encode()) > limit
 
 
 def in_transaction(statements: list[Statement]) -> list[Statement]:
     """Wrap the statements in BEGIN and COMMIT, unless the client has sent these as the first and
     last statement. Raises :class:`ApiError` if any other statement begins or ends a transaction."""
-    first = bool(statements) and statements[0].verb in lexer.BEGINS
-    last = bool(statements) and statements[-1].verb == "commit"
-    for statement in statements[first : len(statements) - last]:
+    has_begin = bool(statements) and statements[0].verb in lexer.BEGINS
+    has_commit = bool(statements) and statements[-1].verb == "commit"
+    for statement in statements[has_begin : len(statements) - has_commit]:
         if statement.verb in lexer.BEGINS | lexer.ENDS:
             detail = "a transaction cannot begin or end within this one: use a script or a session"
             raise ApiError("sql-refused", f"queries[{statement.entry}]: {detail}")
-    return ([] if first else [BEGIN]) + statements + ([] if last else [COMMIT])
+    return ([] if has_begin else [BEGIN]) + statements + ([] if has_commit else [COMMIT])
 
 
 def check_closed(statements: Sequence[Statement]) -> None:
-    """Raises :class:`ApiError` if a request without a session would leave its transaction open."""
+    """Raise :class:`ApiError` if the statements would leave a transaction or a savepoint open.
+    Without a session, it would be rolled back when the request ends."""
     if len(statements) == 1 and statements[0].verb not in lexer.CONTROL:
         return
     begun = False
@@ -145,10 +151,10 @@ def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.Sessi
 
 def digest_of(call: Call, request: Request) -> str:
     """Return the digest that is stored with an idempotency key. Two requests have the same digest
-    if their endpoints, statements, arguments and forms are equal, however their JSON was
+    if their endpoints, statements, arguments and result formats are equal, however their JSON was
     written."""
-    same = (call.endpoint, request.packed().statements, request.form)
-    return hashlib.sha256(msgspec.msgpack.encode(same, order="sorted")).hexdigest()[:32]
+    compared = (call.endpoint, request.packed().statements, request.form)
+    return hashlib.sha256(msgspec.msgpack.encode(compared, order="sorted")).hexdigest()[:32]
 
 
 def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> list[bytes]:
@@ -174,7 +180,9 @@ def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> 
 
 
 def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> Result:
-    """A result with the members that ``query`` or ``exec`` always has. Both take pragmas."""
+    """Return the result with the JSON members that the endpoint always responds with: counts for
+    ``exec``, and rows for ``query``. Missing ones get empty defaults, since a pragma may have
+    neither."""
     if endpoint == "exec":
         return Result(result.counts or b'"rows_affected":0,"last_insert_id":0', result.rows)
     rows = b'"columns":[],"types":[],"rows":[]' if body.format == "rows" else b'"items":[]'
@@ -182,7 +190,8 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
 
 
 def remarks(outcome: Outcome) -> bytes:
-    """The JSON members that say what kind of outcome this is, if it is not an ordinary one."""
+    """Return the extra JSON members of a response, without braces: ``asleep``, ``repeated`` or
+    ``preview``, as far as they apply to this outcome. The result is empty if none does."""
     source = b'"asleep":true' if outcome.asleep else b'"repeated":true' if outcome.repeated else b""
     if not outcome.preview:
         return source
@@ -194,17 +203,22 @@ def error_of(failure: Failure, where: str = "") -> ApiError:
 
 
 def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool = False) -> None:
-    """Raise the outcome's error, if any, as an :class:`ApiError` that names the failed statement.
-    ``numbered``: also name its index in ``queries``."""
+    """Raise the outcome's error, if any, as an :class:`ApiError` that says which statement has
+    failed. With ``numbered``, the message also has the index of that statement's text in the
+    request's ``queries``."""
     if outcome.error is None:
         return
     where = ""
-    done = len(outcome.results)
-    if done < len(statements) and statements[done].entry >= 0 and (done or outcome.error.code):
-        entry = statements[done].entry
-        same = [n for n, statement in enumerate(statements) if statement.entry == entry]
+    succeeded = len(outcome.results)
+    if (
+        succeeded < len(statements)
+        and statements[succeeded].entry >= 0
+        and (succeeded or outcome.error.code)
+    ):
+        entry = statements[succeeded].entry
+        of_same_text = [n for n, statement in enumerate(statements) if statement.entry == entry]
         if numbered:
             where += f"queries[{entry}]: "
-        if len(same) > 1:
-            where += f"statement {done - same[0] + 1}: "
+        if len(of_same_text) > 1:
+            where += f"statement {succeeded - of_same_text[0] + 1}: "
     raise error_of(outcome.error, where)

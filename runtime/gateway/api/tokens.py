@@ -23,12 +23,13 @@ from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.routing.queues import Queues
 from torpor import units
 
-LONGEST_S: Final = 100 * 365 * 86400.0
+MAX_LIFETIME_S: Final = 100 * 365 * 86400.0
 
 
 @frozen
 class TokenEndpoints:
-    """``create-token`` and ``revoke-tokens``."""
+    """The endpoints ``create-token`` and ``revoke-tokens``, which issue and revoke tokens that open
+    a single database."""
 
     config: WorkerConfig
     queues: Queues
@@ -66,9 +67,9 @@ class TokenEndpoints:
 
     async def _create(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateToken)
-        given = body.expires_in
-        lifetime_s = units.seconds(given) if isinstance(given, str) else given
-        if lifetime_s is None and given is not None:
+        expires_in = body.expires_in
+        lifetime_s = units.seconds(expires_in) if isinstance(expires_in, str) else expires_in
+        if lifetime_s is None and expires_in is not None:
             detail = "expires_in must be a number of seconds, or a duration such as 15m or 30d"
             raise ApiError("bad-request", detail)
         name = checked(call, body.database)
@@ -81,7 +82,7 @@ class TokenEndpoints:
             raise ApiError(
                 "forbidden", "a token cannot issue tokens: use an API key of scope admin"
             )
-        if lifetime_s is not None and not 1 <= lifetime_s <= LONGEST_S:
+        if lifetime_s is not None and not 1 <= lifetime_s <= MAX_LIFETIME_S:
             raise ApiError(
                 "bad-request",
                 "expires_in must be between 1 s and 100 years: leave it out for a token that "

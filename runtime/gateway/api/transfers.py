@@ -30,17 +30,17 @@ _CHUNK: Final = 1 << 18
 
 @define(eq=False)
 class Exports:
-    """The exports of one worker. ``slots`` limits how many run at a time, for clients and other
-    gateways together. The coroutines send a file to the call's ``sink``, and raise
-    :class:`ApiError`."""
+    """Runs the exports of one worker. ``slots`` limits how many run at a time, for clients and
+    other gateways together. Each coroutine streams the exported file into the call's ``sink``, and
+    may raise :class:`ApiError`."""
 
     slots: Shares
     _router: Router
     _sealed: SealedReader
     _past: Past
     reading: list[str] = field(factory=list[str], init=False)
-    """The files of awake databases that are being exported. A Raft snapshot would abort such an
-    export."""
+    """The paths of the awake replicas that an export is reading now. The worker delays a Raft
+    snapshot of such a replica, because the snapshot would abort the export."""
 
     async def run(self, call: Call) -> bytes:
         """Export a database for a client."""
@@ -70,14 +70,14 @@ class Exports:
                 elif file := await self._sealed.whole(call, work.database, as_sql=work.as_sql):
                     await _send(call, file)
                 else:
-                    await self._router.run(call, work, "leader", self._here)
+                    await self._router.run(call, work, "leader", self._export_local)
         except TimeoutError:
             raise ApiError("query-timeout", call.too_late) from None
 
-    async def _here(self, call: Call, work: Export, local: Local, permit: Permit) -> None:
+    async def _export_local(self, call: Call, work: Export, local: Local, permit: Permit) -> None:
         replica = local.replica
-        # Run a read first. After it, the files have every acknowledged write, including those of a
-        # stand-in.
+        # Run a read first, which waits until the replica's files have every acknowledged write,
+        # including those of a follower that has stood in for the leader.
         request = Request([Statement("SELECT 1", "select")], database=work.database)
         await replica.read(call, permit, request, "weak")
         path = replica.gate.file

@@ -1,7 +1,8 @@
-"""Who is calling, and how much of a worker they may use.
+"""Identifies the caller of a request, and limits how much of a worker each caller may use.
 
-- ``authentication``: from headers to a caller, by the keys and tokens of
+- ``authentication``: finds the caller from the headers, using the API keys and tokens of
   :mod:`runtime.common.trust`.
-- ``rate_limits``: limits for each key and application. ``scheduler``: turns on the event loop.
-  ``admission``: the requests in flight.
+- ``rate_limits``: limits the request rate of each key and application.
+- ``scheduler``: shares the worker's event loop fairly among applications and their databases.
+- ``admission``: limits the number of requests in flight, and the memory of their bodies.
 """

@@ -1,4 +1,4 @@
-"""Admits the requests of a worker to its pools, and cancels them.
+"""Limits the requests in flight in a worker and the memory of their bodies, and cancels requests.
 
 A request holds one unit of the pool of requests, and the bytes of a large body. Long polls and
 WebSockets count there too, because each takes a connection. A request is charged to its database as
@@ -13,23 +13,26 @@ from runtime.common.requests.calls import Ticket
 from runtime.common.requests.shares import Report, Shares, Tenant
 
 BODIES: Final = 512 << 20
-"""The most bytes that the large requests of a worker may have together."""
+"""The most memory, in bytes, that the bodies of all large requests in one worker may take
+together."""
 MANAGEMENT: Final = "(management)"
-"""Takes the place of the database in the tenant of a revocation or another administrative request,
-so that the database which it is about cannot keep it out."""
+"""The database name to which administrative requests, such as revocations, are charged. If they
+were charged to the database that they concern, its own traffic could get them rejected."""
 
 
 class Admission:
-    """The requests in flight in one worker. ``limit`` is their number, without those that are
-    essential."""
+    """Counts the requests in flight in one worker, and rejects those beyond a tenant's fair share.
+    ``limit`` is the size of the main pool. Essential requests (steps of transactions, and
+    administrative requests) can fall back on a small extra pool."""
 
     def __init__(self, limit: int, report: Report) -> None:
         self.requests = Shares("requests in flight", limit, report)
         self.bodies = Shares("memory for request bodies", BODIES, report)
         self._essential = Shares("requests in flight", max(4, limit // 6), report)
-        """Takes the essential requests for which the first pool has no room."""
+        """The extra pool for essential requests for which ``requests`` has no room."""
         self._sockets = Shares("WebSockets", max(1, limit // 2), report)
-        """Sockets may have only half of the first pool, so that their own requests find room."""
+        """Limits WebSockets to half of the ``requests`` pool, in which they also count, so that
+        room remains for the requests that they send."""
         self._tickets: set[Ticket] = set()
 
     def enter(self, ticket: Ticket) -> None:
@@ -44,7 +47,8 @@ class Admission:
         self._tickets.add(ticket)
 
     def leave(self, ticket: Ticket) -> None:
-        """Give back all that a request holds. Does nothing if it holds nothing."""
+        """Release the request's place in its pool, and the memory counted for its body. Does
+        nothing if the request is not in flight."""
         if ticket.pool is None:
             return
         tenant = ticket.tenant
@@ -63,8 +67,9 @@ class Admission:
             ticket.bytes += size
 
     def readmit(self, ticket: Ticket, name: str) -> None:
-        """Admit a request again, now that more is known of it, and charge it to the database
-        ``name``. Raises :class:`ApiError` (``busy``)."""
+        """Release a request and admit it again, charged to the database ``name``. This is needed
+        when its body shows that the first guess of its database or priority was wrong. Raises
+        :class:`ApiError` (``busy``)."""
         if ticket.pool is not None:
             size = ticket.bytes
             self.leave(ticket)
@@ -84,7 +89,8 @@ class Admission:
         self.requests.release(tenant)
 
     def cancel(self, app: str, name: str, because: str) -> None:
-        """Cancel all requests for this database. See :attr:`Ticket.cancelled`."""
+        """Mark all requests in flight for this database as cancelled, with the reason ``because``.
+        Each one ends at its next check (see :attr:`Ticket.cancelled`)."""
         for ticket in self._tickets:
             if (ticket.tenant[0], ticket.database) == (app, name):
                 ticket.cancelled = because

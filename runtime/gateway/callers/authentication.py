@@ -3,7 +3,8 @@
 - A request has exactly one credential, which alone decides the application. If the client names
   another application, the request is rejected, so that databases are never mixed up.
 - Each cause of rejection has its own message, which never repeats the credential.
-- Only an operator key lets the request choose the application. It could create a key for any (R70).
+- Only an operator key lets the request choose the application, since its holder could create a key
+  for any application anyway (R70).
 - A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - That also holds for requests that have begun: their caller is checked again whenever it acts
@@ -43,19 +44,22 @@ from runtime.common.trust.tokens import (
 )
 
 KEYS_WITHIN_S: Final = 5.0
-"""How long a new worker waits for its keys, on an unknown key or a readiness check."""
-LONGEST_SHOWN: Final = 80
+"""The longest time that a request or a readiness check waits for the node to send API keys, token
+secrets or a database's token generation."""
+MAX_SHOWN_NAME: Final = 80
 """The maximum number of characters of an application's name that an error repeats."""
 
 
 GENERATIONS: Final = 100_000
-"""The maximum number of databases whose token generation a worker caches."""
+"""The maximum number of databases whose token generation a worker caches. The generation is a
+counter that is raised to revoke all tokens of a database."""
 
-REMEMBERED: Final = 4_096
+CACHED_CALLERS: Final = 4_096
 """The maximum number of credentials whose caller a worker caches."""
 
 Describe = Callable[[str, str, float, str], Awaitable[Described]]
-""":meth:`runtime.gateway.routing.queues.Queues.describe`."""
+"""Requests a database's directory entry from the node, given its application, its name, a deadline
+and its incarnation. See :meth:`runtime.gateway.routing.queues.Queues.describe`."""
 
 
 class Callers:
@@ -70,10 +74,11 @@ class Callers:
         self.tokens = Tokens(config.issuers, wall, config.token_keys)
         self._describe = describe
         self._generations = FIFOCache[str, int | None](GENERATIONS)
-        """The token generation of each incarnation, or None for one that was dropped."""
-        self._known = FIFOCache[str, Caller](REMEMBERED)
-        """The callers of recent credentials. Every frame that could change one replaces this by an
-        empty cache."""
+        """The current token generation of each database, by incarnation, or None if the database
+        was dropped. Tokens of a lower generation are revoked."""
+        self._known = FIFOCache[str, Caller](CACHED_CALLERS)
+        """Caches the caller of each recently seen key or token. The cache is replaced by an empty
+        one whenever the node sends something that could change a caller."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
@@ -83,30 +88,37 @@ class Callers:
         """Use the new token keys after a rotation of the cluster secret, and resume the requests
         that wait for them."""
         self.tokens.use(keys)
-        self._known = FIFOCache[str, Caller](REMEMBERED)
+        self._known = FIFOCache[str, Caller](CACHED_CALLERS)
         self._rotated.set()
         self._rotated = asyncio.Event()
 
     def learn(self, frame: Keys) -> None:
-        """Apply API keys of the directory from the node."""
+        """Store the new or changed API keys that the node has sent, and note whether the node has
+        finished syncing its directory."""
         self._ring.put(frame.keys)
-        self._known = FIFOCache[str, Caller](REMEMBERED)
-        self._synced.set() if frame.complete else self._synced.clear()
+        self._known = FIFOCache[str, Caller](CACHED_CALLERS)
+        if frame.complete:
+            self._synced.set()
+        else:
+            self._synced.clear()
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
 
     def described(self, frame: Described) -> None:
-        """Cache a token generation. Call it in the order of the frames, so that a response never
-        overwrites a later revocation."""
+        """Cache the token generation that the node has reported for a database. Call this in the
+        order in which frames arrive, so that an older response never overwrites a later
+        revocation."""
         generation = frame.token_generation if frame.phase else None
         has_changed = self._generations.pop(frame.incarnation, generation) != generation
         # A full cache evicts a database, whose revocation would then go unnoticed.
         if has_changed or len(self._generations) == GENERATIONS:
-            self._known = FIFOCache[str, Caller](REMEMBERED)
+            self._known = FIFOCache[str, Caller](CACHED_CALLERS)
         self._generations[frame.incarnation] = generation
 
     async def complete(self) -> bool:
-        """Whether the node has finished syncing (P61). Waits for its first report."""
+        """Return whether the node has finished syncing its directory, so that this worker has all
+        API keys (P61). A new worker first waits up to :data:`KEYS_WITHIN_S` for the keys to
+        arrive."""
         try:
             async with asyncio.timeout(KEYS_WITHIN_S):
                 await self._keys_arrived.wait()
@@ -115,28 +127,32 @@ class Callers:
         return self._synced.is_set()
 
     def of(self, headers: ByName, app: str = "") -> Awaitable[Caller]:
-        """The caller with these headers. An operator key acts for ``app``, or else for the
-        application that they name. Raises :class:`ApiError`."""
+        """Authenticate the key or token in a request's headers, and return its caller. An operator
+        key acts for the application ``app``, or if that is empty, for the one in
+        ``X-Torpor-Application``. Raises :class:`ApiError`."""
         return self.who(presented(headers), app or headers.get(APPLICATION, b"").decode("latin-1"))
 
     async def who(self, text: str, app: str = "") -> Caller:
-        """The caller with this key or token. An operator key acts for ``app``. Raises
-        :class:`ApiError`."""
-        known = self._known  # a frame that arrives during the check discards its result
+        """Authenticate the key or token ``text``, and return its caller. An operator key acts for
+        the application ``app``. Raises :class:`ApiError`."""
+        # A frame that arrives during the wait below may replace the cache. The result is then
+        # stored only in the old cache, because it may be out of date.
+        known = self._known
         if (caller := known.get(text)) is None:
             credential = digest_of(f"credential {text}")[:24]
             caller = await self._authenticated(text)
             caller = self.checked(replace(caller, credential=credential))
             known[text] = caller
         caller.check()
-        return replace(caller, app=_acted_for(app)) if caller.operator else caller
+        return replace(caller, app=_operator_app(app)) if caller.operator else caller
 
     def checked(self, caller: Caller) -> Caller:
-        """Return the caller with a ``check`` that uses this worker's knowledge of revocations."""
+        """Return a copy of the caller whose ``check()`` fails once this worker knows that the
+        credential is revoked or has expired."""
         return replace(caller, check=partial(self._check, caller))
 
     def _check(self, caller: Caller) -> None:
-        """Raise :class:`ApiError` if this worker knows that the caller's credential has ended.
+        """Raise :class:`ApiError` if this worker knows that the credential is revoked or expired.
 
         Another gateway may have accepted the credential, so one that is unknown here passes. So
         does a token of a higher generation than this node has learned of."""
@@ -160,13 +176,14 @@ class Callers:
             raise unauthorized("the token has expired")
 
     async def _authenticated(self, text: str) -> Caller:
-        """Return the caller of a genuine credential, which may have been revoked."""
+        """Verify that a key or token is genuine, and return its caller. Revocation is checked
+        separately, by :meth:`_check`. Raises :class:`ApiError`."""
         if is_token(text):
             token = await self._verified(text)
             if token.caller.incarnation and token.caller.incarnation not in self._generations:
                 await self._fetch_generation(token.caller)
             validity = Validity(token.expires, generation=token.generation, secret=token.secret)
-            return _of_tenant(replace(token.caller, validity=validity))
+            return _unless_system_app(replace(token.caller, validity=validity))
         key_id = id_of(text)
         key = self._ring.find(text)
         if key_id is None:
@@ -174,7 +191,8 @@ class Callers:
                 raise unauthorized(
                     "the credential is neither an API key (torpor_…) nor a JSON Web Token"
                 )
-            key_id = key.id  # A key in the settings may have any form, as that of `torpor up`.
+            # A key from the settings may have any format, as the key of `torpor up` does.
+            key_id = key.id
         if key is None and not self._keys_arrived.is_set():
             await self.complete()
             key = self._ring.find(text)
@@ -194,7 +212,7 @@ class Callers:
             of_key = Caller(
                 key.app, key.scope, key_id, databases=key.databases, row_limit=key.row_limit
             )
-            caller = _of_tenant(of_key)
+            caller = _unless_system_app(of_key)
         return replace(caller, validity=Validity(key.expires or math.inf, key.sha256))
 
     async def _verified(self, text: str) -> Verified:
@@ -232,10 +250,10 @@ class Callers:
             raise ApiError("unavailable", detail)
 
 
-def _of_tenant(caller: Caller) -> Caller:
-    """Return the caller, unless it belongs to the system application. That is reserved for
-    operators, because whoever writes its migration sets can run SQL in the databases of all
-    applications."""
+def _unless_system_app(caller: Caller) -> Caller:
+    """Return the caller, or raise :class:`ApiError` if it belongs to the system application. That
+    application is reserved for operators, because whoever writes its migration sets can run SQL in
+    the databases of all applications."""
     if caller.app == SYSTEM_APP:
         raise ApiError(
             "forbidden", f"the application {SYSTEM_APP} is reserved for operators: use another name"
@@ -243,7 +261,9 @@ def _of_tenant(caller: Caller) -> Caller:
     return caller
 
 
-def _acted_for(app: str) -> str:
+def _operator_app(app: str) -> str:
+    """Validate and return the name of the application for which an operator key acts. Raises
+    :class:`ApiError` if the name is missing or invalid."""
     try:
         return app if app is NO_APP else DatabaseName(app, "any").app
     except InvalidName:
@@ -252,13 +272,14 @@ def _acted_for(app: str) -> str:
 
 
 def check_application(headers: ByName, caller: Caller) -> None:
-    """Raises :class:`ApiError` when the request is meant for another application than the key's."""
+    """Raise :class:`ApiError` if the header ``X-Torpor-Application`` names another application than
+    the one to which the caller's key belongs. An operator key may name any."""
     value = headers.get(APPLICATION)
     if value is not None and value != caller.app.encode() and not caller.operator:
-        meant = value.decode("latin-1")[:LONGEST_SHOWN]
+        named_app = value.decode("latin-1")[:MAX_SHOWN_NAME]
         raise ApiError(
             "forbidden",
-            f"this key is of the application {caller.app}, and the request is for {meant!r}",
+            f"this key is of the application {caller.app}, and the request is for {named_app!r}",
         )
 
 
@@ -269,13 +290,13 @@ def presented(headers: ByName) -> str:
     scheme, _, bearer = authorization.partition(" ")
     if authorization and scheme.lower() != "bearer":
         raise unauthorized("the header Authorization must use the scheme Bearer")
-    found = {bearer.strip(), headers.get(b"x-api-key", b"").decode("latin-1").strip()}
-    found.discard("")
-    if not found:
+    credentials = {bearer.strip(), headers.get(b"x-api-key", b"").decode("latin-1").strip()}
+    credentials.discard("")
+    if not credentials:
         raise unauthorized(
             "the request has no key: send Authorization: Bearer <key or token>, or X-API-Key: <key>"
         )
-    text = found.pop()
-    if found or "," in text:
+    text = credentials.pop()
+    if credentials or "," in text:
         raise unauthorized("the request has more than one key or token: send only one")
     return text

@@ -22,11 +22,12 @@ from runtime.common.requests.problems import ApiError
 from runtime.common.requests.rates import FairRate, Rates
 
 KEYS: Final = 10_000
-"""Usage is tracked for this many keys."""
+"""The maximum number of keys whose request rate a worker tracks."""
 
 _KeyId = tuple[str, str, str]
-"""The application, the id of the key, and the databases that it opens. All tokens have the same id,
-so the last part is what keeps one tenant's tokens from using up the limits of the others."""
+"""Identifies a key for its limits: the application, the key's id, and the pattern of databases that
+it opens. All tokens have the same id, so the pattern is what keeps one tenant's tokens from using
+up the limits of the others."""
 
 
 class RateLimits:
@@ -72,31 +73,32 @@ class RateLimits:
         if app not in self._apps or self._apps[app].rate != rate:
             self._apps[app] = FairRate(rate, now)
         if not self._apps[app].take(database, now):
-            raise _limited(
+            raise _rate_limited(
                 f"this application may make {rate} requests a second, which its databases share: "
                 "retry later",
                 1,
             )
 
     @contextmanager
-    def _counted(self, caller: Caller, of_app: int, path: str) -> Generator[Caller]:
+    def _counted(self, caller: Caller, app_rate: int, path: str) -> Generator[Caller]:
         key = (caller.app, caller.key_id, caller.databases)
         running = self._running.get(key, 0)
         if self._at_once and running >= self._at_once:
-            raise _limited(
+            raise _rate_limited(
                 f"this key has {running} requests in flight, and may have "
                 f"{self._at_once} at one time: retry later",
                 1,
             )
         if self._rates is not None and not self._rates.take(key, self._clock()):
             wait = self._rates.wait(key, self._clock())
-            raise _limited(
+            raise _rate_limited(
                 f"this key may make {self._per_second} requests a second: retry later", wait
             )
-        if of_app and path.endswith("/list"):
-            self._charge(caller.app, of_app, caller.databases)  # it names no single database
-        elif of_app:
-            caller = replace(caller, charge=partial(self._charge, caller.app, of_app))
+        if app_rate and path.endswith("/list"):
+            # A listing names no single database, so it is charged now, to the key's pattern.
+            self._charge(caller.app, app_rate, caller.databases)
+        elif app_rate:
+            caller = replace(caller, charge=partial(self._charge, caller.app, app_rate))
         self._running[key] = running + 1
         try:
             yield caller
@@ -106,7 +108,7 @@ class RateLimits:
                 del self._running[key]
 
 
-def _limited(detail: str, wait: float) -> ApiError:
+def _rate_limited(detail: str, wait: float) -> ApiError:
     return ApiError(
         "rate-limited", detail, headers=(("retry-after", str(max(1, math.ceil(wait)))),)
     )

@@ -5,8 +5,8 @@ This code knows nothing of the worker's clients or of routing. Read ``write_lock
 
 - ``gates`` admits queries only to awake databases, and counts those in flight.
 - ``write_lock`` has a database's writer, with its fencing token and group commit.
-- ``replica`` makes reads consistent, with the ``leases`` of its node. ``reads`` sends them to a
-  sandbox in groups.
+- ``replica`` makes sure that a read sees all acknowledged writes, usually by one of the node's read
+  ``leases``. ``reads`` sends reads to a sandbox in groups.
 - ``upstream/`` sends requests to rqlited, and ``responses`` reads the results.
 
 See ``specs/design/writes.md``.

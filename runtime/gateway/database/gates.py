@@ -7,10 +7,12 @@ A database may hibernate only when no query is in flight (P30). So:
 - When a gate closes, the worker acknowledges it with the number of queries in flight *for that
   incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
   that, nothing enters until the gate opens with a higher generation.
-- A *passive* query counts as in flight for that, but is not reported as a use of the database.
-- Each change of a gate ends the database's lease before it is acknowledged (P80).
+- A *passive* query is included in that number, but is not reported as a use of the database, so it
+  does not keep an idle database awake.
+- Each change of a gate ends the database's read lease before the change is acknowledged (P80).
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
-- A frame with a lower generation than the known one is ignored, and not acknowledged.
+- The node numbers the changes of a gate with a *generation*. A frame with a lower generation than
+  the known one is ignored, and not acknowledged.
 - Nothing enters a stalled rqlited while other members serve the database.
 - Nothing enters a run of rqlited that is about to be restarted.
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
@@ -33,12 +35,13 @@ from runtime.common.channel.lag import Lag
 from runtime.gateway.database.leases import Leases
 
 REPORT_S: Final = 1.0
-"""Shortest time between two reports of use of one database (R41)."""
+"""The minimum interval between two reports to the node that a database is being used (R41)."""
 
 
 @define(eq=False)
 class Permit:
-    """Allows one query to be at ``url``. Release it when rqlited has finished with the query."""
+    """The permission for one query to use the rqlited at ``url``. Release it with
+    :meth:`Gates.leave` when rqlited has finished with the query."""
 
     incarnation: str
     url: str = field(repr=False)
@@ -48,40 +51,48 @@ class Permit:
 
 @define
 class _Counts:
-    """The queries of one incarnation, over all generations of its gate."""
+    """The counts of one database's queries. They carry over when its gate closes and opens
+    again."""
 
     in_flight: int = 0
     passive: int = 0
-    """How many of those are passive."""
+    """How many of the queries in flight are passive, which means that they do not count as a use of
+    the database."""
     unreported: int = 0
-    """Queries that have entered since the last report to the node."""
+    """The number of queries that have entered since the last report to the node, except passive
+    ones."""
     reported_in_flight: int = 0
-    """What the last report or acknowledgement gave as in flight."""
+    """The number of queries in flight that was last sent to the node, in a report or an
+    acknowledgement."""
     reported_at: float = float("-inf")
     hold: Hold | None = None
     held_until: float = 0.0
     drained: Callable[[], None] | None = None
-    """Is called when the last query in flight ends during the hold."""
+    """The callback of :meth:`Gates.hold`, which runs when the last query in flight ends."""
 
 
 @define
 class Gates:
-    """The gates of one worker."""
+    """One worker's gates. Each local replica has a gate, which admits queries while the node keeps
+    it open, and counts the queries in flight."""
 
     worker: int
     lease_s: float
+    """For how many seconds after the node's last frame this worker may admit queries. This is the
+    worker's *lease* from its node."""
     send: Callable[[GateAck | Used | LeaseWanted | RqlitedInUse | Echo], None]
-    """Takes each frame for the node, in order."""
+    """Queues a frame for the node. Frames are sent in order."""
     clock: Callable[[], float]
-    """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
-    minute must find that its lease is over *before* it reads its channel."""
+    """Returns monotonic seconds. The clock must go on while the process is stopped, so that a
+    worker that was stopped for a minute finds its lease expired even *before* it reads from the
+    node again."""
     protocol: int = field(default=OLDEST, init=False)
-    """The active protocol version. A worker may use no newer format in a batch, or in a request to
-    another gateway (P75)."""
+    """The protocol version that the cluster uses now. A worker may use no newer format in a batch,
+    or in a request to another gateway (P75)."""
     stalled: set[str] = field(factory=set[str])
-    """The URLs of stalled rqlited processes whose databases other members serve (see
-    ``stalls``)."""
-    _routes: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
+    """The URLs of local rqlited processes that have stopped responding. No query enters their
+    gates, so that other members serve it (see :mod:`runtime.gateway.routing.stalls`)."""
+    _gates: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
     """Incarnation → the newest known state of its gate."""
     _named: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
     """(app, name) → the incarnation that gets the queries for this name."""
@@ -89,10 +100,13 @@ class Gates:
     _leased_until: float = field(init=False)
     _shut: bool = field(default=False, init=False)
     stopping: bool = field(default=False, init=False)
-    """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+    """Whether this worker is about to stop. It still admits queries, but clients should send new
+    ones to other nodes."""
     ready_until: float = field(default=float("inf"), init=False)
+    """The monotonic time until which a load balancer may use this node. It comes from the node's
+    last ``Lease`` frame. Queries are admitted even after this time."""
     not_ready: str = field(default="", init=False)
-    """These two are from the last ``Lease``. Queries enter even while the node is not ready."""
+    """The node's explanation of why it is not ready after ``ready_until``."""
     lag: Lag = field(init=False)
     leases: Leases = field(init=False)
 
@@ -102,7 +116,8 @@ class Gates:
         self._leased_until = self.clock() + self.lease_s
 
     def renew(self) -> None:
-        """Extend the lease: a frame has come from the node."""
+        """Extend this worker's lease by ``lease_s`` from now. Call this for each frame from the
+        node."""
         self._leased_until = self.clock() + self.lease_s
 
     def shut(self) -> None:
@@ -111,21 +126,23 @@ class Gates:
 
     @property
     def serving(self) -> bool:
-        """Whether any query may enter at all."""
+        """Whether this worker admits queries at all: its lease from the node has not expired, and
+        :meth:`shut` has not been called."""
         return not self._shut and self.clock() < self._leased_until
 
     @property
     def is_ready(self) -> bool:
-        """Whether the node has recently found that it is not degraded (P82)."""
+        """Whether a load balancer may use this node, because the node has recently found that it is
+        not degraded (P82)."""
         return self.clock() < self.ready_until
 
     def update(self, gate: Gate) -> bool:
         """Apply the node's message about a gate, and acknowledge it. Returns True when the gate is
         now open."""
-        known = self._routes.get(gate.incarnation)
+        known = self._gates.get(gate.incarnation)
         if known is not None and gate.generation < known.generation:
             return False
-        self._routes[gate.incarnation] = gate
+        self._gates[gate.incarnation] = gate
         self.leases.end(gate.incarnation)
         if gate.open:
             self._named[gate.app, gate.name] = gate.incarnation
@@ -139,7 +156,7 @@ class Gates:
 
     def forget(self, incarnation: str) -> None:
         """Remove the gate of a database. Its queries that are still in flight stay counted."""
-        gate = self._routes.pop(incarnation, None)
+        gate = self._gates.pop(incarnation, None)
         self.leases.end(incarnation)
         if gate is not None and self._named.get((gate.app, gate.name)) == incarnation:
             del self._named[gate.app, gate.name]
@@ -148,13 +165,14 @@ class Gates:
     def enter(self, app: str, name: str, *, passive: bool = False) -> Permit | None:
         """Return a permit if the gate is open, or None if the query has to wait.
 
-        The first query after a quiet second is reported at once, before any later acknowledgement
-        of a closed gate. So a busy database never hibernates.
+        If no use of the database was reported in the last second, this query is reported to the
+        node at once. The report precedes any later acknowledgement of a closed gate, so a busy
+        database never hibernates.
         """
         incarnation = self._named.get((app, name))
         if incarnation is None:
             return None
-        gate = self._routes[incarnation]
+        gate = self._gates[incarnation]
         now = self.clock()
         if not gate.open or gate.url in self.stalled or self._shut or now >= self._leased_until:
             return None
@@ -171,7 +189,8 @@ class Gates:
         return Permit(incarnation, gate.url)
 
     def hold(self, hold: Hold, drained: Callable[[], None]) -> None:
-        """Apply the node's frame. ``drained`` is called once no query is in flight."""
+        """Keep new queries out of an rqlited that is about to be restarted, for at most
+        ``hold.seconds``. ``drained`` is called as soon as no query of the database is in flight."""
         counts = self._counts.get(hold.incarnation, _Counts())
         counts.hold = hold
         counts.held_until = self.clock() + hold.seconds
@@ -180,8 +199,9 @@ class Gates:
             drained()
 
     def again(self, permit: Permit) -> Permit:
-        """Issue a second permit, for work that may outlive the query which began it. This is safe
-        even if the gate has closed by now, because the database waits for that query anyway."""
+        """Return a second permit like ``permit``, for work that may outlive the query which holds
+        the first. This is safe even if the gate has closed by now, because the database cannot
+        hibernate while the first permit is held."""
         assert not permit.released
         counts = self._counts[permit.incarnation]
         counts.in_flight += 1
@@ -191,30 +211,32 @@ class Gates:
     def of(self, permit: Permit) -> Gate | None:
         """Return the current state of the gate that issued this permit, or None if it was
         removed."""
-        return self._routes.get(permit.incarnation)
+        return self._gates.get(permit.incarnation)
 
     def at(self, url: str) -> Gate | None:
-        """The gate to the rqlited at this address."""
-        return next((gate for gate in self._routes.values() if gate.url == url), None)
+        """Return the gate of the rqlited with this URL, or None if there is no such gate."""
+        return next((gate for gate in self._gates.values() if gate.url == url), None)
 
     def is_stalled(self, app: str, name: str) -> bool:
         """Whether the rqlited of this database is stalled while other members serve it."""
         incarnation = self._named.get((app, name))
-        return incarnation is not None and self._routes[incarnation].url in self.stalled
+        return incarnation is not None and self._gates[incarnation].url in self.stalled
 
     def hands_over(self, app: str, name: str) -> bool:
-        """Whether the gate is closed until another member leads. A query that went elsewhere would
-        find no leader and turn to a stand-in, whose takeover ends the open transaction here."""
+        """Return whether the database's gate is closed while this node hands its leadership to
+        another member. Queries have to wait meanwhile. At other members they would find no leader,
+        so a follower would take over as the writer, which ends the open transaction here."""
         incarnation = self._named.get((app, name))
-        return incarnation is not None and self._routes[incarnation].handover
+        return incarnation is not None and self._gates[incarnation].handover
 
     def is_open(self, app: str, name: str) -> bool:
-        """Whether a query would get a permit now."""
+        """Return whether the database's gate is open, and this worker admits queries."""
         incarnation = self._named.get((app, name))
-        return incarnation is not None and self._routes[incarnation].open and self.serving
+        return incarnation is not None and self._gates[incarnation].open and self.serving
 
     def leave(self, permit: Permit) -> None:
-        """Release a permit: rqlited has responded, or cannot any more. Idempotent."""
+        """Release a permit, because rqlited has responded to its query or never will. Releasing it
+        again does nothing."""
         if permit.released:
             return
         permit.released = True
@@ -224,15 +246,15 @@ class Gates:
         if counts.drained is not None and not counts.in_flight:
             drained, counts.drained = counts.drained, None
             drained()
-        gate = self._routes.get(permit.incarnation)
+        gate = self._gates.get(permit.incarnation)
         if gate is None:
             self._drop_if_idle(permit.incarnation)
         elif not (gate.open or counts.in_flight):
             self._acknowledge(gate, counts)
 
     def report(self) -> None:
-        """Report new traffic to the node. Call this about once a second; a quiet database costs no
-        frame."""
+        """Report to the node which databases have had queries since their last report. Call this
+        about once a second. Nothing is sent for a database whose counts have not changed."""
         now = self.clock()
         for incarnation, counts in self._counts.items():
             active = counts.in_flight - counts.passive

@@ -1,11 +1,12 @@
-"""A worker's copy of its node's leases, under which it serves default reads (P80).
+"""A worker's copy of its node's read leases (P80). While a node has the lease of a database, no
+other node can lead it, so reads with the default consistency need not go through Raft.
 
 The node obtains one lease for all databases that it leads (:mod:`protocol.replica.lease`). It does
 so only when a worker asks, and the worker asks again before the lease ends for as long as reads
 come. So a busy node's reads never wait, and an idle node sends nothing.
 
 Leases are measured on the monotonic clock, which stands still while the machine is suspended. The
-other nodes' promises end meanwhile, so a suspension ends all leases.
+other nodes' promises not to elect another leader expire meanwhile, so a suspension ends all leases.
 """
 
 from __future__ import annotations
@@ -25,16 +26,20 @@ from runtime.common.machine.clock import suspended
 from torpor.backoff import Backoff
 
 RENEW_S: Final = limits.READ_LEASE / limits.SECOND / 2
-"""A read that finds less of its lease left than this requests the next one."""
+"""A read requests the next lease if the current one has fewer seconds left than this."""
 WAIT_S: Final = 0.5
-"""A read waits this long for a lease, and longer if the node lags. Then it goes through Raft's log,
-which needs no node, but resumes the whole group."""
+"""How long a read waits for a lease, or longer if the node lags. After that, the read confirms the
+leader through the Raft log. That works without the node, but resumes all paused rqlited processes
+of the database."""
 _REPEAT_S: Final = 0.025
-"""The time until a request is first repeated. It doubles with each repetition."""
+"""How long an unanswered request for a lease waits before it is first repeated. The wait doubles
+with each repetition."""
 _LEASE_LAGS: Final = 10
-"""A lease takes up to this many times the lag, so an earlier repetition would only add to it."""
+"""Obtaining a lease takes up to this many times the lag, which is the time of a round trip between
+worker and node. Repeating the request earlier would only add load."""
 _SUSPENSION_S: Final = (limits.LEASE_PROMISE - limits.READ_LEASE) / limits.SECOND / 2
-"""A shorter suspension does no harm, because a promise outlasts its lease."""
+"""A suspension of the machine that lasts longer than this ends all leases. A shorter one does no
+harm, because the other nodes' promises not to elect a leader outlast the lease."""
 
 
 @define
@@ -44,12 +49,14 @@ class _Lease:
     until: float = -math.inf
     requested_at: float = -math.inf
     has_failed: bool = False
-    """Whether a read has waited without success since the last lease. Later reads do not wait."""
+    """Whether a read has timed out waiting for a lease since the last one was granted. If so, later
+    reads do not wait for a lease."""
     granted: asyncio.Event = field(factory=asyncio.Event)
 
 
 class Leases:
-    """``send`` queues a frame for the node. ``clock`` is the node's monotonic clock, in seconds."""
+    """The read leases that a worker has from its node. ``send`` queues a frame for the node, and
+    ``clock`` returns the seconds of the node's monotonic clock."""
 
     def __init__(
         self, send: Callable[[LeaseWanted], None], clock: Callable[[], float], lag: Lag
@@ -60,7 +67,8 @@ class Leases:
         self._leases: dict[str, _Lease] = {}
         self._suspended = suspended()
         self._void_until = -math.inf
-        """A lease that ends by this time was requested before the last suspension."""
+        """Leases that end by this monotonic time are ignored, because they were requested before
+        the machine's last suspension."""
 
     def _after_suspension(self) -> None:
         self._suspended = suspended()
@@ -71,7 +79,7 @@ class Leases:
         if granted.until / limits.SECOND <= self._void_until:
             return
         for incarnation in granted.incarnations:
-            lease = self._of(incarnation)
+            lease = self._lease_of(incarnation)
             lease.until = max(lease.until, granted.until / limits.SECOND)
             lease.has_failed = False
             lease.granted.set()
@@ -80,29 +88,33 @@ class Leases:
         """Give up a lease, because the database's gate or leader has changed."""
         self._leases.pop(incarnation, None)
 
-    def _of(self, incarnation: str) -> _Lease:
+    def _lease_of(self, incarnation: str) -> _Lease:
         if (lease := self._leases.get(incarnation)) is None:
             lease = self._leases[incarnation] = _Lease()
         return lease
 
     def covers(self, incarnation: str, arrived: float) -> bool:
-        """Return whether no other node can have led the database at the time ``arrived``. This also
+        """Return whether this node's lease of the database covers ``arrived``, the monotonic time
+        at which a read arrived. If so, no other node can have been the leader then. This also
         requests the next lease when that is due."""
         if suspended() > self._suspended + _SUSPENSION_S:
             self._after_suspension()
-        lease = self._leases.get(incarnation) or self._of(incarnation)
+        lease = self._leases.get(incarnation) or self._lease_of(incarnation)
         if lease.until - arrived < RENEW_S and arrived >= lease.requested_at + _REPEAT_S:
             lease.requested_at = self._clock()
             self._send(LeaseWanted(0, incarnation, again=lease.has_failed))
         return arrived < lease.until
 
     def request_again(self, incarnation: str) -> None:
-        """Request a lease from all members, because an earlier request has brought none."""
+        """Have the node request a lease from all members instead of only a majority, because an
+        earlier request has brought no lease."""
         self._send(LeaseWanted(0, incarnation, again=True))
 
     async def wait(self, incarnation: str, arrived: float) -> bool:
-        """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
-        lease = self._of(incarnation)
+        """Wait for a lease that covers the monotonic time ``arrived``, and return True if it comes.
+        Return False after :data:`WAIT_S`, or if an earlier wait has failed or the lease is given
+        up."""
+        lease = self._lease_of(incarnation)
         began = self._clock()
         backoff = Backoff(_REPEAT_S + _LEASE_LAGS * self._lag.seconds, float("inf"))
         repeat_at = began + backoff.next()

@@ -3,10 +3,10 @@
 A message to a sandbox, the switch to its process and its check for new commits cost several times
 as much as a point read. So the reads that arrive while one group runs form the next one.
 
-A read that is not quick leaves its group, and runs alone in another process. The sandbox measures
-that in CPU time, because on a busy machine all reads would otherwise leave, and make it busier.
-After any failure of a group, too, its reads run alone, and each gets the error that is its own.
-Reads have no effect, so it is safe to repeat them.
+A read that exceeds the group's CPU time (:data:`QUICK_S`) leaves its group, and runs alone in
+another process. The limit is not on wall time, because on a busy machine all reads would then
+leave, and make it busier. If a group fails, its reads also run alone, so that only the read that
+has caused the error gets it. Reads have no effect, so it is safe to repeat them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from runtime.common.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request,
 from runtime.gateway.pool.sandboxes import Sandboxes, Source, restrict
 
 _GROUP_S: Final = 5.0
-"""A sandbox that has not answered a group by then waits for a disk, or is stopped."""
+"""The timeout for one group of reads. A sandbox that takes longer is waiting for a disk, or is
+stopped."""
 _GROUP_BYTES: Final = 1 << 20
 _SLOW_TEXTS: Final = 256
 _PARALLEL: Final = len(os.sched_getaffinity(0))
@@ -40,8 +41,9 @@ class _Read(Struct):
 
 
 class Reads:
-    """The reads of one run of a local replica. None of them sees a state with fewer than
-    ``baseline`` batches."""
+    """Runs reads on a local replica, in groups where possible. An instance serves one rqlited
+    process, and no read sees a state of the database with fewer than ``baseline`` committed
+    batches."""
 
     def __init__(
         self, sandboxes: Sandboxes, app: str, name: str, source: Source, baseline: int
@@ -53,14 +55,17 @@ class Reads:
         self._loop = asyncio.get_running_loop()
         self._queue = deque[_Read]()
         self._draining: set[asyncio.Task[None]] = set()
-        self._size = GROUP
-        """The most reads in the next group. It follows how many a sandbox has had time for."""
-        self._slow = FIFOCache[int, None](_SLOW_TEXTS)
-        """Hashes of the texts that were not quick the last time. They join no group."""
+        self._group_limit = GROUP
+        """The maximum number of reads in the next group. It drops to the number that the last group
+        had time for, and doubles after a group that ran completely."""
+        self._slow_texts = FIFOCache[int, None](_SLOW_TEXTS)
+        """Hashes of the SQL texts of reads that were slow when they last ran. Such a read runs
+        alone instead of joining a group."""
 
     async def run(self, call: Call, request: Request, batches: int = 0) -> Reply:
-        """Run a request that needs no write lock, on a state that is at least as new as this call
-        and has at least so many ``batches``. Raises :class:`Retry` and :class:`ApiError`."""
+        """Run a read, and return the sandbox's reply. The read sees everything that the replica had
+        applied when this was called, and at least ``batches`` committed batches. Raises
+        :class:`Retry` and :class:`ApiError`."""
         if not batches and not self._is_slow(request):
             answer = self._loop.create_future()
             self._queue.append(_Read(call, request, answer))
@@ -77,15 +82,16 @@ class Reads:
         return reply
 
     def _is_slow(self, request: Request) -> bool:
-        return bool(self._slow) and request.texts() in self._slow
+        return bool(self._slow_texts) and request.texts() in self._slow_texts
 
     def _remember(self, last: Request, reply: Reply) -> None:
-        """Note whether the last request of a reply was slow. No request begins in a group that has
-        taken half of :data:`QUICK_S`, so the last one has taken the rest."""
+        """Record whether ``last``, the last request that ran for this reply, is slow. If the job
+        has used :data:`QUICK_S` of CPU time, ``last`` has used at least half of that, because a
+        sandbox begins no request of a group after the first half."""
         if reply.cpu_s >= QUICK_S:
-            self._slow[last.texts()] = None
-        elif self._slow:
-            self._slow.pop(last.texts(), None)
+            self._slow_texts[last.texts()] = None
+        elif self._slow_texts:
+            self._slow_texts.pop(last.texts(), None)
 
     async def _drain(self) -> None:
         try:
@@ -101,7 +107,7 @@ class Reads:
     def _next_group(self) -> list[_Read]:
         group: list[_Read] = []
         size = 0
-        while self._queue and len(group) < self._size and size < _GROUP_BYTES:
+        while self._queue and len(group) < self._group_limit and size < _GROUP_BYTES:
             read = self._queue.popleft()
             restrict(read.request, read.call)
             if read.request.seconds > 0 and not self._is_slow(read.request):
@@ -112,8 +118,8 @@ class Reads:
         return group
 
     async def _run_group(self, group: list[_Read]) -> None:
-        """Run a group. Afterwards each read has its outcome, is left to run alone, or is back at
-        the head of the queue."""
+        """Run a group of reads in one sandbox. Afterwards each read has its outcome, has got None
+        so that its caller runs it alone, or is back at the head of the queue."""
         requests = [read.request for read in group]
         job = SandboxJob(self._source.name, requests, batches=self._baseline, quick=True)
         deadline = self._loop.time() + _GROUP_S
@@ -135,4 +141,6 @@ class Reads:
             if not read.answer.done():
                 read.answer.set_result(outcome)
         self._queue.extendleft(reversed(group[len(outcomes) :]))
-        self._size = len(outcomes) if len(outcomes) < len(group) else min(2 * self._size, GROUP)
+        self._group_limit = (
+            len(outcomes) if len(outcomes) < len(group) else min(2 * self._group_limit, GROUP)
+        )

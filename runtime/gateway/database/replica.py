@@ -8,8 +8,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
   (:mod:`runtime.gateway.database.leases`). If it gets none, it is run as a strong read.
 - A strong read needs a barrier that was sent after it arrived. All reads that wait share one, as
   with ReadIndex (Ongaro 2014, section 6.4). This assumes nothing about clocks.
-- rqlited goes on after an entry has failed on it. So a barrier counts only if the files then agree
-  with the replica's own log (:meth:`Replica.verify`).
+- rqlited goes on after an entry has failed on it. So a barrier is accepted only if the database's
+  files then agree with the replica's own log (:meth:`Replica.verify`).
 - A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
   leader's batch count, and waits until it has caught up.
 - A read with consistency ``none`` may be stale, but it never sees a state from before the start of
@@ -17,7 +17,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
 - A barrier waits behind the commit of a large change, which can take minutes. Default reads go on
   under their lease meanwhile.
 - rqlited may be paused. Every request to it passes :meth:`Replica._send`, which has the node keep
-  it running. Nothing waits for that, because the request waits in its socket.
+  it running. The worker does not wait for the process to resume, because the request can wait in
+  the socket.
 """
 
 from __future__ import annotations
@@ -59,22 +60,25 @@ from runtime.gateway.database.upstream.connection import (
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
 
 _LINGER_S: Final = 0.05
-"""The node learns this long after the last response that rqlited is no longer needed. So a series
-of requests takes two frames."""
+"""How long after rqlited's last response the worker notifies the node that it no longer uses
+rqlited. The delay lets a series of requests share one notification of its beginning and one of its
+end."""
 CATCH_UP_S: Final = 2.0
 """How long a follower may take to apply what its leader has committed."""
 _CHECK_S: Final = 15.0
 _POLL_S: Final = 0.002
 _WATCH_S: Final = 0.5
-"""While a request waits in Raft's log, its progress and its alternatives are checked this often."""
+"""While a request waits for the Raft log, the worker checks at this interval whether the replica
+makes progress, and whether a lease has come that makes the wait unnecessary."""
 _ANSWER_BYTES: Final = 64 << 20
 _LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
-"""A follower rejects this as stale without contacting its leader, which might be down."""
+"""The path of a query that only a leader accepts. A follower rejects it as a stale read without
+contacting its leader, which might be down."""
 _STRONG: Final = "/db/query?level=strong&noparse"
 _WEAK: Final = "/db/query?level=weak&noparse"
-_NOTHING: Final = b'["SELECT 1"]'
+_TRIVIAL_QUERY: Final = b'["SELECT 1"]'
 _POSITION: Final = orjson.dumps([batch.POSITION])
-_NO_REPORT: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
+_STATUS_ERRORS: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
 
 T = TypeVar("T")
 
@@ -96,8 +100,8 @@ def not_leading() -> Retry:
 
 class Replica:
     """The local replica of one awake database. ``gate`` is the newest state of its gate that the
-    node has sent. ``report`` sends the node a
-    :class:`runtime.common.channel.frames.ReplicaDamaged`."""
+    node has sent. ``report`` is called with the gate and a reason, to notify the node that the
+    replica is damaged."""
 
     def __init__(
         self,
@@ -118,14 +122,18 @@ class Replica:
         self.source = Source.running(gate.file, gate.run)
         self._reads = Reads(sandboxes, gate.app, gate.name, self.source, gate.baseline)
         self.trusted = False
-        """The replica has been the leader with its log applied, and nothing has suggested a change
-        since."""
-        self._doubts = 0
+        """Whether this replica is known to be the leader and to have applied its log. A successful
+        barrier sets this, and any sign of a change of leader clears it."""
+        self._distrust_count = 0
+        """The number of calls of :meth:`distrust`. A barrier restores :attr:`trusted` only if this
+        number has not changed while the barrier was in flight."""
         self._barrier_at = 0.0
-        """The monotonic time at which the last barrier was sent that this replica passed as the
-        leader."""
+        """The monotonic time at which the last successful barrier (a read through the Raft log,
+        with this replica as the leader) was sent. Reads that arrived before it need no further
+        check."""
         self._checks: dict[bool, asyncio.Task[Retry | None]] = {}
-        """The checks that reads wait for, by whether those are strong."""
+        """The running tasks that confirm this replica's leadership for waiting reads. The key is
+        True for the task of strong reads, and False for that of default reads."""
         self._requests = 0
         """How many requests rqlited is working on."""
         self._in_use = False
@@ -134,32 +142,34 @@ class Replica:
     def reopened(self, gate: Gate) -> None:
         """Record that the gate has opened again, perhaps to an rqlited that has restarted."""
         if gate.run != self.gate.run:
-            # Files that were moved away look like those of a database that nobody writes to.
+            # A sandbox that still has the old files open would not notice that they were replaced.
+            # It would just see no further writes.
             self._sandboxes.forget(self.source)
             self.source = Source.running(gate.file, gate.run)
             self._reads = Reads(self._sandboxes, gate.app, gate.name, self.source, gate.baseline)
             self._files = ReplicaFiles.around(Path(gate.file))
             self._log_check = LogCheck(self._files)
-            # The node knows of no use of the new process, which may have a request already.
+            # The node takes the new process to be unused, but a request to it may already be in
+            # flight.
             self._report_use(in_use=self._requests > 0)
         self.gate = gate
         self.distrust()
 
     def distrust(self) -> None:
-        """Require a barrier, because there may be another leader or this rqlited may have
-        restarted."""
+        """Stop assuming that this replica leads, because there may be another leader or rqlited may
+        have restarted. Reads then have to confirm the leader through the Raft log again."""
         self.trusted = False
-        self._doubts += 1
+        self._distrust_count += 1
 
     async def _send(
         self, permit: Permit, target: str | RaftTarget, body: bytes | None, deadline: float
     ) -> Response:
         """Send one request to rqlited. The request keeps the database awake and its process running
         until rqlited is done with it, even if nobody waits any more (P30)."""
-        own = self._gates.again(permit)
+        own_permit = self._gates.again(permit)
 
         def done() -> None:
-            self._gates.leave(own)
+            self._gates.leave(own_permit)
             self._requests -= 1
             if not self._requests and self._linger is None:
                 self._linger = asyncio.get_running_loop().call_later(_LINGER_S, self._end_use)
@@ -168,7 +178,7 @@ class Replica:
         if not self._in_use:
             self._report_use(in_use=True)
         return await self._upstream.send(
-            own.url, target, body, _ANSWER_BYTES, until=deadline, done=done
+            own_permit.url, target, body, _ANSWER_BYTES, until=deadline, done=done
         )
 
     def _end_use(self) -> None:
@@ -183,7 +193,8 @@ class Replica:
     async def post(
         self, permit: Permit, target: str | RaftTarget, body: bytes, deadline: float
     ) -> Response:
-        """Send one request to rqlited. Raises what :meth:`Upstream.send` raises."""
+        """Send one request to rqlited, and call :meth:`distrust` if it fails or another member has
+        served it. Raises what :meth:`Upstream.send` raises."""
         try:
             response = await self._send(permit, target, body, deadline)
         except BaseException:
@@ -196,11 +207,13 @@ class Replica:
     async def execute(
         self, permit: Permit, command: bytes, deadline: float
     ) -> list[dict[str, Any]]:
-        """Have the leader commit an encoded batch, and return its results. At most one rqlited
-        gives the batch to Raft. Raises :class:`ApiError`, and what :meth:`post` raises."""
+        """Send an encoded batch to the leader, and return the results of its statements. The local
+        rqlited is tried first, and the real leader only if the local one rejects the batch, so it
+        never enters the log twice. Raises :class:`ApiError`, and what :meth:`post` raises."""
         response = await self.post(permit, RaftTarget(self.gate.raft), command, deadline)
         if response.body == NOT_LEADER:
-            # This is a stand-in, or the leader has just changed. A Raft port forwards nothing.
+            # The local rqlited is a follower. Its Raft port does not forward a batch, so send the
+            # batch to the leader directly.
             self.distrust()
             target = RaftTarget(self.gate.raft, await self._leader_address(permit, deadline))
             response = await self.post(permit, target, command, deadline)
@@ -235,10 +248,11 @@ class Replica:
             task.cancel()
 
     async def _leader_address(self, permit: Permit, deadline: float) -> str:
-        """Return the Raft address to which rqlited forwards a read, or nothing if it leads by now.
-        Raises :class:`NotSent`, or an :class:`ApiError` by which nothing has committed."""
+        """Return the leader's Raft address, or an empty string if the local rqlited leads by now.
+        Raises :class:`NotSent` or :class:`ApiError`, both of which tell the caller that its batch
+        has not committed."""
         try:
-            response = await self.post(permit, _WEAK, _NOTHING, deadline)
+            response = await self.post(permit, _WEAK, _TRIVIAL_QUERY, deadline)
         except (Broken, TooLarge, TimeoutError) as error:
             raise NotSent(str(error) or "the leader did not respond") from error
         results_of(response)
@@ -247,8 +261,9 @@ class Replica:
     async def request(
         self, permit: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
-        """Send a request that is safe to repeat. Returns its results, and whether this replica
-        produced them, rather than its leader. Raises :class:`Retry`."""
+        """Send rqlited an HTTP request that is safe to repeat. Returns its results, and True if the
+        local rqlited has served it, or False if it was forwarded to the leader. Raises
+        :class:`Retry`."""
         try:
             response = await self.post(permit, target, body, deadline)
             return results_of(response), not response.served_by
@@ -262,31 +277,34 @@ class Replica:
 
     async def check_role(self, permit: Permit, deadline: float) -> None:
         """Raises :class:`Retry` unless rqlited believes that it leads."""
-        await self.request(permit, _LEADER_ONLY, _NOTHING, deadline)
+        await self.request(permit, _LEADER_ONLY, _TRIVIAL_QUERY, deadline)
 
     async def barrier(self, permit: Permit, deadline: float) -> bool:
-        """Have a majority confirm the leader. Returns whether that is this replica, which then has
-        everything that was committed before. Raises :class:`Retry`."""
-        _, leads = await self.through_log(permit, _STRONG, _NOTHING, deadline)
+        """Send a trivial read through the Raft log, so that a majority confirms the leader. Returns
+        True if this replica is the leader. It has then applied everything that was committed before
+        the call. Raises :class:`Retry`."""
+        _, leads = await self.through_log(permit, _STRONG, _TRIVIAL_QUERY, deadline)
         return leads
 
     async def through_log(
         self, permit: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
-        """Like :meth:`request`, but for a request that becomes a Raft entry and so also acts as a
-        barrier."""
-        doubts = self._doubts
+        """Like :meth:`request`, but for a request that becomes an entry of the Raft log. If this
+        replica commits the entry as the leader, that proves its leadership, and :attr:`trusted` is
+        set."""
+        distrust_count = self._distrust_count
         began = self._gates.clock()
         results, leads = await self.request(permit, target, body, deadline)
         if leads:
             await self.verify(permit, deadline)
             self._barrier_at = max(self._barrier_at, began)
-        if leads and doubts == self._doubts:
+        if leads and distrust_count == self._distrust_count:
             self.trusted = True
         return results, leads
 
     async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
-        """Return the row of :data:`batch.POSITION`, at a consistency level. Raises
+        """Query rqlited at the consistency ``level`` for the database's fencing token and batch
+        count. Returns the whole row of :data:`batch.POSITION`, which begins with these two. Raises
         :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
         (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
@@ -295,14 +313,16 @@ class Replica:
         return result["values"][0]
 
     async def read(self, call: Call, permit: Permit, request: Request, consistency: str) -> Outcome:
-        """Run a request that needs no write lock. Raises :class:`Retry` and :class:`ApiError`."""
+        """Wait until the local replica can serve the given ``consistency``, and then run a read on
+        it. Raises :class:`Retry` and :class:`ApiError`."""
         batches = await self.confirm(call, permit, consistency)
         run = functools.partial(self._reads.run, call, request, batches)
         return (await self.caught_up(permit, call.deadline, run)).outcomes[0]
 
     async def confirm(self, call: Call, permit: Permit, consistency: str = "weak") -> int:
-        """Make sure that a read of the files from now on has this consistency. Returns how many
-        batches they must show for that. Raises :class:`Retry`."""
+        """Wait until reading the replica's files gives the requested ``consistency``. Returns the
+        number of committed batches that the read must see at least, which is 0 unless a follower
+        serves the call in place of the leader. Raises :class:`Retry` and :class:`ApiError`."""
         arrived = self._gates.clock()
         if consistency == "none":
             return 0
@@ -316,34 +336,38 @@ class Replica:
             if not strong and self.trusted and leases.covers(permit.incarnation, arrived):
                 break
             if (check := self._checks.get(strong)) is None:
-                own = self._gates.again(permit)
-                check = asyncio.create_task(self._check(own, arrived, strong=strong))
+                own_permit = self._gates.again(permit)
+                check = asyncio.create_task(
+                    self._confirm_leadership(own_permit, arrived, strong=strong)
+                )
                 self._checks[strong] = check
             left = call.deadline - asyncio.get_running_loop().time()
             await asyncio.wait((check,), timeout=min(left, _WATCH_S))
             if not check.done():
                 if left <= _WATCH_S:
                     raise ApiError("query-timeout", call.too_late)
-                if not strong and self.trusted:  # The check's barrier may wait for much longer.
+                # The check's barrier may wait behind a large commit, so keep requesting a lease.
+                if not strong and self.trusted:
                     leases.request_again(permit.incarnation)
             elif (retry := check.result()) is not None:
                 raise Retry(retry.problem)
         return 0
 
     async def verify(self, permit: Permit, deadline: float) -> None:
-        """Make sure that the file has every entry of its log up to that of a request which has just
-        succeeded on this replica (``specs/design/writes.md#the-log-decides``). Raises
-        :class:`Retry`."""
+        """Check that the database file has not missed any entry of its Raft log, up to that of the
+        request which has just succeeded on this replica
+        (``specs/design/writes.md#the-log-decides``). Raises :class:`Retry` otherwise."""
         comparison = self._log_check.compare_quickly() or await self._compare()
-        # If the file lacks only the last entry, that came after the request.
+        # If the file lacks only the log's last entry, that entry came after the request.
         if comparison.lacks is not None and not comparison.only_last:
             comparison = await self._compare_applied(permit, deadline)
         if comparison.row is None:
             raise _behind()
 
     async def reached(self, permit: Permit, position: WriterState, deadline: float) -> Row:
-        """Wait until the file is at this position or a later one, and has got there as its log
-        prescribes. Returns the file's row. Raises :class:`Retry`."""
+        """Wait until the database file has at least the fencing token and batch count of
+        ``position``, and agrees with its Raft log. Returns the file's row with these values. Raises
+        :class:`Retry`."""
         clock = asyncio.get_running_loop().time
         until = None
         while True:
@@ -357,7 +381,8 @@ class Replica:
                 await self._compare_applied(permit, deadline)
             if until is None:
                 until = min(deadline, clock() + CATCH_UP_S)
-                await self.barrier(permit, deadline)  # It lets followers learn what is committed.
+                # The barrier's log entry lets followers learn what is committed.
+                await self.barrier(permit, deadline)
             elif clock() > until:
                 raise _behind()
             else:
@@ -365,7 +390,8 @@ class Replica:
 
     async def _compare(self) -> Comparison:
         try:
-            # Whoever has waited here continues from the end of the comparison before.
+            # Comparisons run one at a time, so that each can continue in the log where the previous
+            # one has ended.
             async with self._comparing:
                 return await asyncio.to_thread(self._log_check.compare)
         except Unknown as error:
@@ -374,12 +400,13 @@ class Replica:
             raise self.damaged(str(damage)) from None
 
     async def _compare_applied(self, permit: Permit, deadline: float) -> Comparison:
-        """Raise :class:`Differs` if the file lacks an entry that rqlited has applied. This takes
-        milliseconds, because only rqlited's status has its applied index."""
+        """Compare the database file with its Raft log, and raise :class:`Differs` if the file lacks
+        an entry that rqlited counts as applied. This takes milliseconds, because it has to fetch
+        rqlited's status for the applied index."""
         try:
             status = await self._send(permit, "/status", None, deadline)
             applied = int(orjson.loads(status.body)["store"]["fsm_index"])
-        except _NO_REPORT as error:
+        except _STATUS_ERRORS as error:
             raise Retry(ApiError("unavailable", "rqlited did not report its status")) from error
         comparison = await self._compare()
         if comparison.differs(applied):
@@ -388,16 +415,20 @@ class Replica:
             raise Differs
         return comparison
 
-    async def _check(self, permit: Permit, arrived: float, *, strong: bool) -> Retry | None:
-        """Obtain a lease for the monotonic time ``arrived``, or pass a barrier if there is none or
-        the reads are ``strong``."""
+    async def _confirm_leadership(
+        self, permit: Permit, arrived: float, *, strong: bool
+    ) -> Retry | None:
+        """Confirm that this replica led at the monotonic time ``arrived``. A lease is enough unless
+        ``strong`` is set. Otherwise a barrier goes through the Raft log. Returns None on success,
+        or the error for the waiting reads."""
         deadline = asyncio.get_running_loop().time() + _CHECK_S
         try:
             if not self.trusted:
                 await self.check_role(permit, deadline)
             elif not strong and await self._gates.leases.wait(permit.incarnation, arrived):
                 return None
-            # A barrier that times out ends the trust in this replica, and so the use of leases.
+            # The barrier has no fixed deadline, because its timeout would clear `trusted`, and
+            # reads could then no longer use leases during a large commit.
             if not await self.while_applying(self.barrier(permit, math.inf), _CHECK_S):
                 return not_leading()
         except Retry as retry:
@@ -412,13 +443,15 @@ class Replica:
     async def caught_up(
         self, permit: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
     ) -> Reply:
-        """Call ``run`` until the replica is no longer behind, and return that reply. Raises
-        :class:`Retry` if the replica does not catch up in time, or is damaged."""
+        """Call ``run`` repeatedly until its reply no longer has the status ``behind``, and return
+        that reply. Raises :class:`Retry` if the replica does not catch up with its leader in time,
+        or is damaged."""
         reply = await run()
         if reply.status == "behind":
             clock = asyncio.get_running_loop().time
             until = min(deadline, clock() + CATCH_UP_S)
-            await self.barrier(permit, deadline)  # its entry lets followers learn what is committed
+            # The barrier's log entry lets followers learn what is committed.
+            await self.barrier(permit, deadline)
             while (reply := await run()).status == "behind":
                 if clock() > until:
                     raise _behind()
@@ -426,15 +459,15 @@ class Replica:
         return self.unless_damaged(reply)
 
     def unless_damaged(self, reply: Reply) -> Reply:
-        """Return the reply, or raise the result of :meth:`damaged` if the sandbox has found
-        damage."""
+        """Return a sandbox's reply unchanged, unless it says that the replica is damaged. In that
+        case notify the node, and raise :class:`Retry`."""
         if reply.status == "damaged":
             errors = (outcome.error.detail for outcome in reply.outcomes if outcome.error)
-            raise self.damaged(next(errors, "its sandbox says so"))
+            raise self.damaged(next(errors, "a sandbox has reported damage"))
         return reply
 
     def damaged(self, because: str) -> Retry:
-        """Have the node repair this replica, and return the exception that sends a call to another
-        member."""
+        """Notify the node that this replica is damaged, so that the node repairs it. Returns a
+        :class:`Retry` for the caller to raise, after which another member is tried."""
         self._report(self.gate, because)
         return Retry(ApiError("unavailable", f"this replica is damaged: {because}"))

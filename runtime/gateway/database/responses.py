@@ -1,7 +1,8 @@
 """Reads the results and the failures in rqlited's responses.
 
 A response with HTTP 200 can still be a failure. This module decides whether a failed write may have
-committed; in doubt, it may have.
+committed. Unless the failure is known to have no effect, it assumes that the write may have
+committed.
 """
 
 from __future__ import annotations
@@ -20,39 +21,40 @@ _NOT_APPLIED: Final = (
     "not open",
     "unauthorized",
 )
-"""Failures that rqlited reports before it gives a statement to Raft. *Leadership lost* comes later
-than that, so it is not in this list."""
+"""The error texts with which rqlited rejects a write before it reaches the Raft log, so that the
+write has certainly not committed. "Leadership lost" is not among them, because it occurs later."""
 NOT_LEADER: Final = delimited(1, b"not leader")
-"""The whole response of a Raft port to a batch that it has rejected because it does not lead."""
+"""The exact bytes with which a Raft port rejects a batch because its rqlited is not the leader."""
 _UNAUTHORIZED: Final = 401
 """The HTTP status when rqlited, or the leader to which it has passed the request on, was shown a
 wrong password. Nothing of the request has run."""
 
 
 class StaleRead(ApiError):
-    """rqlited has rejected a read that only a leader passes."""
+    """rqlited has rejected a read with the error "stale read". The worker sends a read that only a
+    leader accepts, so this shows that the local rqlited does not lead."""
 
 
 def results_of(response: Response) -> list[dict[str, Any]]:
-    """Return the results in rqlited's response to an HTTP request, which is always safe to repeat.
-    They include errors of single statements. Raises :class:`ApiError` for rqlited's own
-    failures."""
+    """Return the result of each statement from rqlited's HTTP response. A statement's own error is
+    part of its result. If rqlited itself has failed, raise an :class:`ApiError` that permits a
+    retry, because all requests over HTTP are safe to repeat."""
     if response.status == _UNAUTHORIZED:
         raise ApiError("unavailable", "rqlited does not accept the password of this gateway")
     if response.status != 200:
         raise failure(response.body.decode("utf-8", "replace").strip(), write=False)
     try:
-        answer = orjson.loads(response.body)
-        error = answer.get("error")
-        results: list[Any] = [] if error else answer["results"]
-        good = bool(results) and {*map(type, results)} <= {dict}
+        document = orjson.loads(response.body)
+        error = document.get("error")
+        results: list[Any] = [] if error else document["results"]
+        is_valid = bool(results) and {*map(type, results)} <= {dict}
     except (ValueError, LookupError, AttributeError, TypeError):
         error = ""
         results = []
-        good = False
+        is_valid = False
     if error:
         raise failure(str(error), write=False)
-    if not good:
+    if not is_valid:
         raise failure("rqlited's answer is not understood", write=False)
     return results
 
@@ -82,8 +84,9 @@ def _result(message: bytes) -> dict[str, Any]:
 
 
 def failure(text: str, *, write: bool) -> ApiError:
-    """Return the error for a failure of rqlited itself, not of a statement. A write may have
-    committed unless ``text`` is a known failure that precedes Raft."""
+    """Return the :class:`ApiError` for the message ``text``, with which rqlited itself has failed.
+    For a ``write`` the error is ``may-have-committed``, unless ``text`` shows that the write never
+    reached the Raft log."""
     cause = "the database's leader has changed" if "leader" in text else "replication has failed"
     detail = f"{cause} (rqlited: {text[:200]})"
     if write and not any(known in text.lower() for known in _NOT_APPLIED):

@@ -4,10 +4,11 @@ Each database has one :class:`Writer`, in one worker of the leader's node. A ses
 with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 
 - Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
-  count. Queued writes run in sequence, and their changes go to rqlited as one batch.
-  The stages of a large change set go before it, while readers see the old contents.
-- Each stage, and each sign that rqlited is applying them, is progress for the calls that wait
-  (:attr:`Call.extendable`). The stages end when those calls have timed out or were cancelled.
+  count. Queued writes run in sequence, and their changes go to rqlited as one batch. A large change
+  set is sent ahead of its batch, in parts called *stages*. Readers see the old contents meanwhile.
+- Each stage, and each sign that rqlited is applying the stages, restarts the timeout of the waiting
+  calls (:attr:`Call.extendable`). No further stage is sent once those calls have timed out or were
+  cancelled.
 - No client gets a response before that batch commits. An empty batch is sent too, since an error or
   "no row" is true only if this writer was still the newest.
 - A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
@@ -15,8 +16,9 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 - A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
   whether it committed. That needs a leader, and this member may be cut off from the new one. So
   only the writes that cannot be repeated wait for it; all others go to another member.
-- A response of rqlited only shows what one file has made of an entry, and that file may have missed
-  another. So a position or an outcome counts once the writer's own log confirms it
+- A response of rqlited shows only the effect of an entry on the leader's file, and that file may
+  have missed an earlier entry. So the writer accepts an outcome, or a *position* (a fencing token
+  and a batch count), only once its own replica's log confirms it
   (``specs/design/writes.md#the-log-decides``).
 - An idempotency key is stored in the batch of its request, with the outcome.
 
@@ -68,44 +70,55 @@ from runtime.gateway.pool.stages import Stages
 from runtime.gateway.pool.storage import Storage, growth_of, only_deletes
 
 FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
-"""Failures that use up an idempotency key. After any other one the request may be tried again."""
+"""The error types that are stored with a request's idempotency key, so that a repetition gets the
+same error. After any other error the request may run again with the same key."""
 STORED_BYTES: Final = 64 << 10
-"""Rows are stored with an idempotency key only up to this size."""
+"""The result rows of a request are stored with its idempotency key only if they have at most this
+many bytes."""
 RESOLVE_S: Final = 10.0
-"""How long a writer waits for a leader, to resolve an unknown outcome."""
+"""How long a writer keeps trying to reach a leader in order to find out whether a batch has
+committed."""
 DIVERT_AFTER_S: Final = 0.5
-"""How long a write that another member could run waits for an unknown outcome to be resolved."""
+"""While a batch's outcome is unknown, the writes that can safely be retried wait this long. Then
+they fail here, so that they are sent to another member."""
 _DEFLATE_BYTES: Final = 512
 _POLL_S: Final = 0.05
 _GROUP_BYTES: Final = 1 << 20
 _GROUP_S: Final = 2.0
-"""If a sandbox has not answered for several requests by then, each is run alone."""
+"""The timeout for running a group of several writes in a sandbox. After it, each of the writes is
+run alone."""
 _COMMIT_S: Final = 10.0
 """rqlited gets at least this long for a batch, even if its clients have left by then."""
 ORIGIN_CHARACTERS: Final = 200
 ORIGIN_STATEMENTS: Final = 64
+"""The Raft log records at most this many statement texts of a request, each cut to
+``ORIGIN_CHARACTERS``."""
 _MORE: Final = "… and more statements"
 _TAKEOVER: Final = "/db/request?noparse&retries=0&transaction"
-"""A takeover is no batch: it has no pages, and returns a row. So it is sent over HTTP, and with
-these options a follower forwards it only once."""
+"""The HTTP path for a takeover, which raises the fencing token. Unlike a batch, a takeover has no
+pages and returns a row, so it does not go to the Raft port. With these options a follower forwards
+it only once."""
 
 
 class _NoRoom(Exception):
-    """A change set has no room in its quota or on the disks, and nothing has happened."""
+    """A write was rejected because it would exceed a quota, or the disks lack room for it. Nothing
+    has been committed."""
 
     def __init__(self, failure: Failure) -> None:
         self.failure = failure
 
 
 class _Unwanted(Exception):
-    """Nobody waits for a large change set any more, and nothing has happened."""
+    """The replication of a large write was stopped, because all its calls have timed out or were
+    cancelled. Nothing has been committed."""
 
     def __init__(self, problem: ApiError) -> None:
         self.problem = problem
 
 
 class Fenced(Retry):
-    """Another writer has taken over, and nothing has happened."""
+    """Another writer has taken over the database, so this writer's batch had no effect. The request
+    may be retried."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -121,7 +134,8 @@ class Services:
     sandboxes: Sandboxes
     storage: Storage
     others_take_writes: Callable[[str, str, float], Awaitable[bool]]
-    """See :meth:`runtime.gateway.routing.queues.Queues.others_take_writes`."""
+    """Takes an application, a database's name and a deadline. Returns whether other members can
+    take the database's writes while this node's disk is nearly full."""
     key_ttl_s: int
 
 
@@ -136,49 +150,55 @@ class _Write:
 
 
 def origin(call: Call, statements: Sequence[Statement], effect: Effect | None) -> dict[str, object]:
-    """Return what the Raft log records of a request: only the beginning of each text, no arguments,
-    and its effect, which is None if that is unknown."""
+    """Return the description of a request that is logged with its batch, for the history. It has
+    the ids of the request and of its API key, the beginning of each SQL text without arguments, and
+    ``effect``: the changed rows, or None if they are unknown."""
     texts = dict.fromkeys(
         statement.sql[:ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
     )
-    listed = [*texts]
-    if len(listed) > ORIGIN_STATEMENTS:
-        listed[ORIGIN_STATEMENTS:] = [_MORE]
+    sql = [*texts]
+    if len(sql) > ORIGIN_STATEMENTS:
+        sql[ORIGIN_STATEMENTS:] = [_MORE]
     return {
         "request": call.request_id,
         "key": call.caller.key_id,
-        "sql": listed,
+        "sql": sql,
         "effect": msgspec.to_builtins(effect),
     }
 
 
 def effect_of(reply: Reply, place: int) -> Effect | None:
-    """Return the effect of the request with this place in a reply."""
+    """Return what the request at the index ``place`` of a sandbox's job has changed, or None if the
+    reply does not say."""
     if reply.changes is None:
         return Effect()
     return reply.effects[place] if place < len(reply.effects) else None
 
 
 class Writer:
-    """Writes to one replica's database."""
+    """The writer of one database. It owns the write lock, runs queued writes in a sandbox, and has
+    rqlited commit the pages that they change."""
 
     def __init__(self, replica: Replica, services: Services) -> None:
         self._replica = replica
         self._services = services
         self._position: WriterState | None = None
-        """The position after this writer's last batch, or None if the writer must take over
-        first."""
+        """The fencing token and batch count after this writer's last batch. None means that the
+        writer must first take over, by raising the token."""
         self._lock = asyncio.Lock()
         self.stages = Stages(services.sandboxes.limits, services.storage)
-        """Where the holder of the lock keeps the stages of its change set."""
+        """Temporary storage for the parts of a large write, which the holder of the write lock uses
+        until they are replicated."""
         self._queue = deque[_Write]()
         self._draining: asyncio.Task[None] | None = None
         self._waiting: set[asyncio.Timeout] = set()
-        """The deadlines of the sessions that wait for the lock."""
+        """A timeout for each caller that waits for the write lock in :meth:`acquire`."""
         self._group: list[_Write] = []
         """The writes that run under the lock now."""
         self._diverts = False
-        """The lock is held for a batch whose outcome cannot be resolved at present."""
+        """Whether the lock is held for a batch whose outcome is still unknown after
+        :data:`DIVERT_AFTER_S`. New writes are rejected meanwhile, so that they go to another
+        member."""
 
     # The write lock.
 
@@ -209,10 +229,11 @@ class Writer:
     async def run(
         self, call: Call, permit: Permit, run: Callable[[WriterState], Awaitable[Reply]]
     ) -> Reply:
-        """Call ``run`` with this writer's position, and take over again if the reply is ``fenced``.
-        The caller must hold the write lock. Raises :class:`Retry`, and whatever ``run`` raises."""
+        """Call ``run`` with this writer's fencing token and batch count, and return its reply. If
+        the reply shows a newer writer (``fenced``), take over again and repeat the call. The caller
+        must hold the write lock. Raises :class:`Retry`, and whatever ``run`` raises."""
         while True:
-            position = await self._ready(call, permit)
+            position = await self._ensure_writer(call, permit)
             try:
                 reply = await self._replica.caught_up(permit, call.deadline, lambda: run(position))  # noqa: B023
             except Retry:
@@ -223,9 +244,9 @@ class Writer:
             self._position = None
 
     async def yield_to_healthy(self, deadline: float) -> None:
-        """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
-        this right before :meth:`Storage.disk_failure`, so that no write fails with ``storage-low``
-        in the moment before they have taken over."""
+        """Raise :class:`Retry` if this node's disk is nearly full, and healthy members can take the
+        database's writes (P78). Call this right before :meth:`Storage.disk_failure`, so that no
+        write fails with ``storage-low`` just before those members take over the leadership."""
         services = self._services
         gate = self._replica.gate
         if services.storage.takes_writes or not gate.replicated:
@@ -238,7 +259,8 @@ class Writer:
     async def submit(
         self, call: Call, permit: Permit, request: Request, *, alone: bool = False
     ) -> Outcome:
-        """Queue a request for the write lock, run it, and commit it with its group, or ``alone``.
+        """Queue a request for the write lock, run it, and commit it. It shares a batch with other
+        queued requests unless ``alone`` is set.
 
         Returns its outcome, which may be an SQL error. Raises :class:`Retry` if nothing has
         happened, and :class:`ApiError`.
@@ -253,7 +275,7 @@ class Writer:
             while not write.answer.done() and (left := call.deadline - clock.monotonic()) > 0:
                 await asyncio.wait((write.answer,), timeout=left)
         finally:
-            write.answer.cancel()  # Unless it has its answer, the write is no longer wanted.
+            write.answer.cancel()  # Withdraw the write, unless it has its result already.
         if not write.answer.cancelled():
             return write.answer.result()
         if write in self._queue:
@@ -286,11 +308,13 @@ class Writer:
         return group
 
     async def _run_group(self, group: list[_Write], permit: Permit) -> None:
-        """Run and commit a group. Afterwards each write either has its response or is back at the
-        head of the queue."""
+        """Run a group of queued writes, and commit them as one batch. Afterwards each write either
+        has its response or is back at the head of the queue."""
         self._group = group
         try:
-            reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
+            reply = await self.run(
+                group[0].call, permit, lambda position: self._in_sandbox(group, position)
+            )
             if reply.status == "done":
                 await self._commit_group(group, permit, reply)
             elif (error := reply.outcomes[-1].error) is not None:
@@ -298,8 +322,9 @@ class Writer:
             else:
                 group[len(reply.outcomes) - 1].alone = True
         except Fenced as fenced:
-            # A stand-in gives way, and its calls search for the leader again. If both writers took
-            # over again at once, neither would ever finish a large write.
+            # A follower that writes in place of the leader's gateway (a stand-in) gives way, and
+            # its calls search for the leader again. If both writers took over again at once,
+            # neither would ever finish a large write.
             for write in group:
                 if write.call.stand_in:
                     _answer(write, fenced)
@@ -346,22 +371,24 @@ class Writer:
         for place, (write, outcome) in enumerate(ran):
             request = write.request
             error = outcome.error
-            used_up = error is None or error.type in FINAL
-            partial = bool(outcome.results) and not request.implicit
+            is_final = error is None or error.type in FINAL
+            ran_partly = bool(outcome.results) and not request.implicit
             if (
                 outcome.stored is None
-                and (used_up or error != request.rejected)
+                and (is_final or error != request.rejected)
                 and not outcome.behind
             ):
                 origins.append(origin(write.call, request.statements, effect_of(reply, place)))
-                if request.key and (used_up or partial):
+                if request.key and (is_final or ran_partly):
                     keys.append(self.key(request.key, write.request.digest, outcome))
                     keyed = keyed or bool(request.statements and not request.serial)
-        # There are no origins if every request was stored already, or rejected before it ran.
+        # No batch is needed if every request has a stored outcome already, or was rejected before
+        # it ran.
         if origins:
             self._check_quota(reply.changes, keyed=keyed)
             calls = [write.call for write, _ in ran]
-            # A request without statements settles a lost commit, which no full disk may prevent.
+            # A request without statements only determines whether a lost session has committed. A
+            # full disk must not prevent that, so it skips the check for room.
             if reply.changes or any(write.request.statements for write, _ in ran):
                 effects = [effect_of(reply, place) for place in range(len(ran))]
                 await self._stage(calls, permit, reply.changes, effects)
@@ -382,8 +409,9 @@ class Writer:
     # Batches.
 
     def key(self, key: str, digest: str, outcome: Outcome) -> Key:
-        """Return the idempotency key to store in a batch. If the outcome is too large, its rows are
-        left out, and if necessary its counts too."""
+        """Return the record that stores ``outcome`` under the idempotency key ``key``. ``digest``
+        identifies the request. If the outcome is too large, its result rows are left out, and if
+        necessary its counts too."""
         if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
             counts = [Result(result.counts, b"") for result in outcome.results]
             outcome = msgspec.structs.replace(outcome, results=counts)
@@ -391,7 +419,7 @@ class Writer:
         if len(encoded) > OUTCOME_BYTES:
             empty = [Result(b"", b"")] * len(outcome.results)
             encoded = encode(msgspec.structs.replace(outcome, results=empty))
-        elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
+        elif len(encoded) > _DEFLATE_BYTES:  # Similar results compress well.
             encoded = zlib.compress(encoded, 1)
         expired = int(clock.earliest()) - self._services.key_ttl_s
         return Key(key, digest, encoded, int(clock.latest()), expired)
@@ -408,8 +436,8 @@ class Writer:
         waiting: Sequence[Call] = (),
     ) -> None:
         """Replicate a change set that :meth:`run` has produced. The caller must still hold the
-        write lock. If other calls can repeat this one, ``waiting`` has them all, and may grow
-        meanwhile.
+        write lock. If the client can repeat its request, ``waiting`` has the original call and all
+        repetitions, and may grow while this runs.
 
         Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
         :class:`ApiError`."""
@@ -429,27 +457,28 @@ class Writer:
         await self._send(permit, Batch(origins, changes, keys), calls)
 
     async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
-        """Change the database's setting. Raises :class:`Retry` and :class:`ApiError`."""
+        """Set whether the database enforces foreign keys by default, and replicate that setting.
+        Raises :class:`Retry` and :class:`ApiError`."""
         await self.acquire(call.deadline)
         try:
-            await self._ready(call, permit)
+            await self._ensure_writer(call, permit)
             call.caller.check()
-            about = origin(call, [Statement("-- settings", "", entry=0)], Effect())
-            await self._send(permit, Batch([about], foreign_keys=enabled), [call])
+            description = origin(call, [Statement("-- settings", "", entry=0)], Effect())
+            await self._send(permit, Batch([description], foreign_keys=enabled), [call])
         finally:
             self.release()
 
     async def expire_keys(self, call: Call, permit: Permit) -> None:
-        """Delete expired idempotency keys. That is part of a takeover, because a batch would count
-        as a write that the cursors of the change feed must not miss. Raises :class:`Retry` and
-        :class:`ApiError`."""
+        """Delete expired idempotency keys. The deletion is sent with a takeover instead of a batch,
+        because batches are numbered, and the change feed would treat this one as a write that its
+        readers must not miss. Raises :class:`Retry` and :class:`ApiError`."""
         await self.acquire(call.deadline)
         try:
-            await self._ready(call, permit)
+            await self._ensure_writer(call, permit)
             self._position = None
             *takeover, position = batch.takeover(randomness.number())
             expiry = batch.expiry(int(clock.earliest()) - self._services.key_ttl_s)
-            await self._state(permit, [*takeover, *expiry, position], call.deadline)
+            await self._raise_token(permit, [*takeover, *expiry, position], call.deadline)
         finally:
             self.release()
 
@@ -474,8 +503,9 @@ class Writer:
         changes: ChangeSet | None,
         effects: Sequence[Effect | None],
     ) -> None:
-        """Check that the disks have room for a change set, and send its stages. They commit
-        nothing, whatever their outcome is."""
+        """Check that the disks have room for a change set. If it is large, replicate the parts
+        (stages) that precede its batch. Stages do not change the database's contents, so a failure
+        here never leaves a write in doubt."""
         deletes = only_deletes(changes, effects)
         await self._check_disks(_deadline_of(calls), deletes=deletes)
         grows = changes is not None and changes.growth > 0
@@ -496,8 +526,8 @@ class Writer:
                     raise _Unwanted(problem)
                 await self._check_disks(deadline, deletes=deletes)
                 edits = await self.stages.read(len(self.stages) - count + number)
-                write = partial(batch.stage, number=number, edits=edits)
-                await self._apply(permit, write, deadline)
+                statements_at = partial(batch.stage, number=number, edits=edits)
+                await self._apply(permit, statements_at, deadline)
                 _report_progress(calls)
         except (_NoRoom, _Unwanted):
             await self._unstage(permit, changes)
@@ -511,30 +541,37 @@ class Writer:
             raise
 
     async def _unstage(self, permit: Permit, changes: ChangeSet | None) -> None:
-        """Free the space of stages that will not be applied. The next takeover does that too."""
+        """Have the replicas delete the parts of a large write that were sent but will not be
+        committed. A failure is ignored, because the next takeover deletes them too."""
         if changes is not None and changes.stages:
             with suppress(Retry, ApiError):
                 await self._apply(permit, partial(batch.stage, number=0, edits=None), 0.0)
 
-    async def _send(self, permit: Permit, what: Batch, calls: Sequence[Call]) -> None:
-        is_large = what.changes is not None and what.changes.stages > 0
+    async def _send(self, permit: Permit, to_commit: Batch, calls: Sequence[Call]) -> None:
+        is_large = to_commit.changes is not None and to_commit.changes.stages > 0
         on_progress = partial(_report_progress, calls) if is_large else None
-        await self._apply(permit, what.statements, _deadline_of(calls), on_progress)
+        await self._apply(permit, to_commit.statements, _deadline_of(calls), on_progress)
 
     async def _apply(
         self,
         permit: Permit,
-        write: Callable[[WriterState], list[Sql]],
+        statements_at: Callable[[WriterState], list[Sql]],
         deadline: float,
         on_progress: Callable[[], None] | None = None,
     ) -> None:
-        """Send the batch that ``write`` gives for this writer's position. With ``on_progress``, the
-        time that is left until ``deadline`` counts from rqlited's last progress."""
+        """Send a batch to the leader, and return once it is known to have committed.
+        ``statements_at`` builds the batch from this writer's fencing token and batch count. If
+        ``on_progress`` is given, it is called whenever rqlited makes progress, and the timeout then
+        starts again.
+
+        Raises :class:`Retry` if the batch has not committed and never will, :class:`ApiError`
+        (``may-have-committed``) if that is unknown, and :class:`Crashed` if the batch is
+        invalid."""
         position, self._position = self._position, None
         if position is None:
             raise Fenced
         try:
-            command = batch.encoded(batch.dated(write(position), clock.now_ns()))
+            command = batch.encoded(batch.dated(statements_at(position), clock.now_ns()))
         except batch.Invalid:
             raise Crashed(late=False) from None
         deadline = max(deadline, clock.monotonic() + _COMMIT_S)
@@ -552,13 +589,17 @@ class Writer:
             committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
             self._replica.distrust()
-            detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
+            detail = (
+                error.detail
+                if isinstance(error, ApiError)
+                else str(error) or "rqlited did not respond"
+            )
             sent = not isinstance(error, NotSent)
             doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
-            happened = await self._resolve(permit, position, deadline) if doubtful else False
-            if happened is None:
+            has_committed = await self._resolve(permit, position, deadline) if doubtful else False
+            if has_committed is None:
                 raise ApiError("may-have-committed", detail, may_have_committed=True) from None
-            if not happened:
+            if not has_committed:
                 raise Retry(ApiError("unavailable", detail)) from None
             return
         if not committed:
@@ -568,19 +609,22 @@ class Writer:
     async def _outcome(
         self, permit: Permit, position: WriterState, results: list[dict[str, Any]], deadline: float
     ) -> bool:
-        """Return whether the batch after this position has committed, given the leader's results
-        for it. Raises :class:`ApiError` if that still has to be resolved."""
+        """Return whether the batch that was sent at ``position`` has committed, given the leader's
+        ``results`` for it. Raises :class:`ApiError` (``may-have-committed``) if the results and the
+        local log do not show that."""
         if error := results[-1].get("error"):
             # The batch is in the log, so the other members and a replay may apply it.
             raise ApiError(
                 "may-have-committed",
-                f"the leader has failed to store it: {error}",
+                f"the leader has failed to store the write: {error}",
                 may_have_committed=True,
             )
         if not batch.is_accepted(results):
-            # A missed entry never gives a file a higher fencing token than its log.
+            # A rejection is reliable, because a file that has missed an entry never has a higher
+            # fencing token than its log.
             return False
-        # But a leader that has missed a takeover accepts a batch which the log fences.
+        # An acceptance has to be checked against the local log, because a leader whose file has
+        # missed a takeover accepts a batch that all other replicas reject.
         after = WriterState(position.fencing_token, position.batches + 1)
         try:
             row = await self._replica.reached(permit, after, deadline)
@@ -590,14 +634,17 @@ class Writer:
             ) from None
         if (committed := _has_committed(position, row)) is None:
             raise ApiError(
-                "may-have-committed", "other writers have taken over", may_have_committed=True
+                "may-have-committed",
+                "other writers have taken over, so the write's outcome is unknown",
+                may_have_committed=True,
             )
         return committed
 
     async def _resolve(self, permit: Permit, position: WriterState, deadline: float) -> bool | None:
-        """Return whether the batch after this position has committed. If it has not, it never will.
-        Returns None if the outcome is unknown, because rqlited is dead or has no leader, or because
-        several writers have taken over since."""
+        """Find out whether the batch that was sent at ``position`` has committed, by raising the
+        fencing token. After False it can never commit. Returns None if the outcome stays unknown,
+        because rqlited is dead or has no leader, or because several writers have taken over
+        since."""
         diverting = asyncio.get_running_loop().call_later(DIVERT_AFTER_S, self._divert)
         try:
             return await self._poll_outcome(permit, position, deadline)
@@ -606,11 +653,11 @@ class Writer:
             self._diverts = False
 
     def _divert(self) -> None:
-        """Release the requests that wait for the unresolved batch and may be sent to another
-        member. A keyed write of that batch cannot take effect twice, because the next writer's
-        takeover either fences the batch or finds its key."""
+        """Fail the requests that wait for a batch with an unknown outcome, if they can safely be
+        retried on another member. That includes the batch's own writes that have an idempotency
+        key: the next writer's takeover either fences the batch, or finds the key."""
         self._diverts = True
-        detail = "its leader was lost"
+        detail = "the database's leader was lost during the commit"
         for write in (*self._group, *self._queue):
             if not write.sent:
                 _answer(write, not_leading())
@@ -628,7 +675,9 @@ class Writer:
         waited = 0.0
         while clock() < deadline and waited < RESOLVE_S:
             try:
-                row = await self._state(permit, batch.end_of(position.fencing_token), deadline)
+                row = await self._raise_token(
+                    permit, batch.end_of(position.fencing_token), deadline
+                )
             except Retry as retry:
                 if isinstance(retry, Differs) or isinstance(retry.__cause__, NotSent):
                     return None
@@ -640,7 +689,10 @@ class Writer:
 
     # Takeover.
 
-    async def _ready(self, call: Call, permit: Permit) -> WriterState:
+    async def _ensure_writer(self, call: Call, permit: Permit) -> WriterState:
+        """Return this writer's fencing token and batch count, and take over first if it has none.
+        Raises :class:`Retry` if the local replica is a follower, unless the call lets a follower
+        stand in."""
         await _await_cluster_time(call)
         replica = self._replica
         if not call.stand_in and (self._position is None or not replica.trusted):
@@ -653,12 +705,13 @@ class Writer:
         return self._position
 
     async def _take_over(self, call: Call, permit: Permit) -> WriterState:
-        row = await self._state(permit, batch.takeover(randomness.number()), call.deadline)
+        row = await self._raise_token(permit, batch.takeover(randomness.number()), call.deadline)
         return WriterState(row.fencing_token, row.began)
 
-    async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
-        """Run statements that raise the fencing token through the Raft log. Returns this replica's
-        row with the token that the leader has reported. Raises :class:`Retry`."""
+    async def _raise_token(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
+        """Commit ``statements``, which raise the fencing token, and wait until the local replica
+        has applied them. Returns the replica's row with the new token. Raises :class:`Retry`, also
+        if that row differs from what the leader has reported."""
         body = orjson.dumps(batch.dated(statements, clock.now_ns()))
         results, _ = await self._replica.through_log(permit, _TAKEOVER, body, deadline)
         if error := next((result["error"] for result in results if "error" in result), None):
@@ -672,20 +725,20 @@ class Writer:
 
 
 def _has_committed(position: WriterState, row: Row) -> bool | None:
-    """Return whether the batch after this position has committed, or None if a row that agrees
-    with the log does not show that."""
+    """Return whether the batch that was sent at ``position`` has committed, or None if ``row`` does
+    not show that. ``row`` has the replica's current fencing token and batch count, and must have
+    been checked against its log."""
     if row.fencing_token == position.fencing_token + 1:
         return row.began > position.batches
-    return (
-        True
-        if row.fencing_token == position.fencing_token and row.batches > position.batches
-        else None
-    )
+    if row.fencing_token == position.fencing_token and row.batches > position.batches:
+        return True
+    return None
 
 
 async def _await_cluster_time(call: Call) -> None:
-    """Wait while a node that has just started reads the other nodes' clocks. Its rqlited may lead
-    before that, and the write would enter history with this machine's time."""
+    """Wait until this node, if it has just started, has estimated the cluster's time from the other
+    nodes' clocks. Otherwise the history would date a write by this machine's clock alone. Raises
+    :class:`Retry` at the call's deadline."""
     while clock.estimate().awaited:
         if seconds_until(call.deadline) <= 0:
             raise Retry(ApiError("unavailable", "the node has just started"))
@@ -707,8 +760,8 @@ def _locked() -> ApiError:
 
 
 def _is_wanted(write: _Write) -> bool:
-    """Reject a write that was cancelled or whose credential has ended, and return whether the write
-    is unanswered."""
+    """Return whether a caller still waits for this write. If the call was cancelled, or its API key
+    or token is no longer valid, first fail the write with that error."""
     try:
         write.call.check()
     except ApiError as problem:

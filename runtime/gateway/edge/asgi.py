@@ -17,11 +17,11 @@ from runtime.common.requests.problems import ApiError
 from runtime.gateway.edge.exchange import Exchange, Handler
 
 EXCHANGE: Final = "torpor.exchange"
-"""The key of the :class:`Exchange` in a scope."""
+"""The key under which an ASGI scope holds the request's :class:`Exchange`."""
 
 
 def mount(app: ASGIApp) -> Handler:
-    """A handler that passes its request to an ASGI application."""
+    """Return a handler that passes each request to the ASGI application ``app``."""
 
     async def handler(exchange: Exchange) -> None:
         is_read = False
@@ -48,7 +48,7 @@ def mount(app: ASGIApp) -> Handler:
 
         scope = {
             "type": "http",
-            "app": app,  # with this, a router raises its errors instead of sending them
+            "app": app,  # With this key, Starlette's router raises errors instead of sending them.
             "method": exchange.method,
             "path": exchange.path,
             "query_string": exchange.query,
@@ -62,7 +62,8 @@ def mount(app: ASGIApp) -> Handler:
 
 @frozen
 class Mounted:
-    """A handler as the ASGI application of a route, below :func:`mount`."""
+    """Wraps one of our handlers as an ASGI application, so that a Starlette route can call it. The
+    request must have reached Starlette through :func:`mount`."""
 
     handler: Handler
 
@@ -70,7 +71,7 @@ class Mounted:
         await self.handler(scope[EXCHANGE])
 
 
-_TAKES: Final = (
+_ALLOWED_HEADERS: Final = (
     "Authorization",
     "X-API-Key",
     "X-Torpor-Application",
@@ -80,32 +81,40 @@ _TAKES: Final = (
     "Idempotency-Key",
     "X-Namespace",
 )
-_SHOWS: Final = (
+_EXPOSED_HEADERS: Final = (
     b"access-control-expose-headers",
     b"X-Request-Id, Retry-After, WWW-Authenticate, Allow",
 )
 _PREFLIGHT_S: Final = 600
-"""How long a browser may remember what is allowed."""
+"""How long a browser may cache the response to a CORS preflight request."""
 
 
 def with_cors(handler: Handler, origins: tuple[str, ...]) -> Handler:
-    """Wrap a handler so that pages of these ``origins`` (``*``: any) may read its responses. Keys
-    are sent in headers, never in cookies, so no page can use a visitor's key."""
+    """Add CORS to a handler, so that web pages from these ``origins`` (``*`` for any) may read its
+    responses. API keys are sent in headers and never in cookies, so no page can use a visitor's
+    key."""
     if not origins:
         return handler
-    cors = CORSMiddleware(Router(), origins, ("GET", "POST"), _TAKES, max_age=_PREFLIGHT_S)
+    cors = CORSMiddleware(
+        Router(), origins, ("GET", "POST"), _ALLOWED_HEADERS, max_age=_PREFLIGHT_S
+    )
     preflight = mount(cors)
 
     async def cors_handler(exchange: Exchange) -> None:
         origin = exchange.headers.get(b"origin")
-        asks = exchange.method == "OPTIONS" and b"access-control-request-method" in exchange.headers
-        if origin is not None and asks:
+        is_preflight = (
+            exchange.method == "OPTIONS" and b"access-control-request-method" in exchange.headers
+        )
+        if origin is not None and is_preflight:
             await preflight(exchange)
             return
         exchange.response_headers = ((b"vary", b"Origin"),)
         if origin is not None and cors.is_allowed_origin(origin.decode("latin-1")):
             allowed = b"*" if cors.allow_all_origins else origin
-            exchange.response_headers += ((b"access-control-allow-origin", allowed), _SHOWS)
+            exchange.response_headers += (
+                (b"access-control-allow-origin", allowed),
+                _EXPOSED_HEADERS,
+            )
         await handler(exchange)
 
     return cors_handler

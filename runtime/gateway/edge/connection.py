@@ -9,7 +9,7 @@
   ``Connection: close``, so the client cannot mistake the error for one of them.
 - A request for a WebSocket hands its connection over. Any other upgrade request is served as if it
   were none (RFC 9110, 7.8). llhttp would parse its body as the next request.
-- Only a few pipelined requests are parsed ahead: each takes 100 times its size in memory.
+- Only a few pipelined requests are parsed ahead, because each takes 100 times its size in memory.
 - A stopping worker sends ``Connection: close`` with every response, and closes only connections
   with nothing in flight. One that has sent nothing yet still gets its first response.
 
@@ -42,39 +42,45 @@ HEAD_BYTES: Final = 64 << 10
 HEADERS: Final = 100
 PIECES: Final = 4_096
 PIECE_BYTES: Final = 1_024
-"""A body may have :data:`PIECES` chunks, and one more for each this many bytes."""
+"""A request body may arrive in :data:`PIECES` chunks, plus one more chunk for every
+:data:`PIECE_BYTES` bytes received. This bounds the parsing time that tiny chunks can cause."""
 COSTLY: Final = 64
-"""A connection is costly once one slice has had this many headers or chunks. A request counts as
-:data:`_REQUEST` of them."""
-_REQUEST: Final = 8
+"""A connection is marked as costly, and from then on parsed after all others, once one slice of its
+input has had more than this many headers or chunks. The start of a request counts as
+:data:`_PARTS_PER_REQUEST` of them."""
+_PARTS_PER_REQUEST: Final = 8
 DISCARD_S: Final = 0.01
-"""The pause between two reads of a body whose request is answered already."""
+"""The pause between two reads from the socket while the rest of a request body is discarded,
+because the request has been answered already."""
 KEEP_ALIVE_S: Final = 75
 """How long an idle connection is kept. This is longer than clients keep one (httpx 5 s, browsers a
 minute), so that the client closes it first. Only the client knows whether it is about to send."""
 
-_AT_ONCE: Final = 8 << 10
-"""A response of up to this many bytes is delivered without waiting for the client to read."""
-_BUFFERED: Final = 64 << 10
-"""The bytes of a body that may wait for its handler, and of a response in the transport."""
+_SMALL_RESPONSE_BYTES: Final = 8 << 10
+"""After a last response of up to this many bytes, the connection is closed at once. After a larger
+one, it stays open until the client has received the response."""
+_BUFFER_BYTES: Final = 64 << 10
+"""Reading pauses when more than this many bytes of a request body wait for the handler. A closing
+connection is also given the time to deliver this many bytes of its response."""
 
-_WAITING: Final = 0  # no byte of the next request has come
+# These are the phases of a connection, according to the newest request that it has received.
+_WAITING: Final = 0  # No byte of the next request has arrived.
 _HEAD: Final = 1
 _BODY: Final = 2
 _ANSWERING: Final = 3
 
 
 @lru_cache(64)
-def _target(url: bytes) -> tuple[str, bytes]:
-    """The path of a request, and its query string."""
+def _path_and_query(url: bytes) -> tuple[str, bytes]:
+    """Split the target URL of a request into its percent-decoded path and its raw query string."""
     parsed = httptools.parse_url(url)
     path: bytes = parsed.path or b"/"
     return urllib.parse.unquote(path.decode("ascii")), parsed.query or b""
 
 
 class Connection(Accepted):
-    """One HTTP connection of a client. ``client_timeout`` is the number of seconds that the client
-    has for the head of a request."""
+    """One HTTP connection of a client. ``client_timeout`` is the number of seconds in which the
+    client must send the request line and the headers of a request."""
 
     def __init__(self, handler: Handler, client_timeout: float, owner: Owner) -> None:
         super().__init__(owner)
@@ -83,30 +89,41 @@ class Connection(Accepted):
         self.websockets: Callable[[str, ByName], MessageHandler | None] = lambda _path, _headers: (
             None
         )
-        """Finds what answers a WebSocket at a path, if anything does."""
+        """Given the path and the headers of an upgrade request, returns the handler for its
+        WebSocket, or None if no WebSocket is served there."""
         self.leaving = False
         self.costly = False
         self._parser = self._new_parser()
         self._phase = _WAITING
         self._exchanges = deque[Exchange]()
-        """The requests without a complete response. The first is being answered."""
+        """The requests whose responses are not complete yet, oldest first. The first one is being
+        answered."""
         self._task: asyncio.Task[None] | None = None
-        self._arrival: asyncio.Future[None] | None = None  # the task waits for a request
-        self._ended = False  # no further request is answered
-        self._application = ""  # of the last request with a key
-        self._database = ""  # of the last request
-        self._sent = 0  # bytes of responses since the client last waited for one
-        self._linger_until = 0.0  # its last response may be in transit until then; 0: none
+        self._arrival: asyncio.Future[None] | None = None
+        """The future on which :meth:`_serve` waits for the next request."""
+        self._ended = False  # Whether the client is disconnected.
+        self._application = ""
+        """The application of the last answered request that had a valid key."""
+        self._database = ""  # The database to which the last answered request was charged.
+        self._sent = 0
+        """The bytes of responses that were sent since the connection last had no request pending.
+        The client may not have read them yet."""
+        self._linger_until = 0.0
+        """The loop time until which the connection stays open to deliver its last response, or 0 if
+        it is not lingering."""
         # The number of headers and chunks in the current slice (see `COSTLY`).
         self._parts = 0
         self._url = b""
         self._headers: dict[bytes, bytes] = {}
-        self._fields = 0  # headers and trailers of this request
-        self._unread = 0  # bytes since the request began, or since the last piece of its body
-        self._received = 0  # bytes of the body
-        self._length = 0  # of the body, if its head says so
+        self._header_count = 0  # The number of headers and trailers of the current request.
+        self._overhead_bytes = 0
+        """The bytes that were parsed since the current request began, or since its head or the last
+        piece of its body ended. :data:`HEAD_BYTES` limits them."""
+        self._received = 0  # The bytes of the current request's body that have arrived.
+        self._length = 0  # The current request's Content-Length, or 0 if it has none.
         self._pieces = 0
-        self._closed = 0.0  # when it was first seen closing
+        # The loop time of the first check that saw the transport closing.
+        self._closing_since = 0.0
         self._pending_error: ApiError | None = None
         """An error that is sent after the responses to earlier requests. While it is set, no more
         input is parsed."""
@@ -142,13 +159,16 @@ class Connection(Accepted):
             self._phase = _WAITING
             self.since = self._loop.time()
         if not exchange.response_complete:
-            self.transport.close()  # the client must not take a part for the whole response
+            # Close the connection, so that the client does not take a partial response for a
+            # complete one.
+            self.transport.close()
         elif not exchange.keep_alive:
             self._end()
         if self.transport.is_closing() or self._linger_until:
             self._exchanges.clear()
         elif self._exchanges:
-            if len(self._exchanges) == 1:  # only the newest request can lack bytes
+            if len(self._exchanges) == 1:
+                # The remaining request is the newest, so its body may still have to be read.
                 self._input.resume_reading()
         elif self._pending_error is not None:
             self._write(self._pending_error)
@@ -161,7 +181,7 @@ class Connection(Accepted):
         if self._arrival is not None and not self._arrival.done():
             self._arrival.set_result(None)
 
-    # For the listener.
+    # The listener uses the following members.
 
     @property
     def idle(self) -> bool:
@@ -185,7 +205,8 @@ class Connection(Accepted):
         return self._exchanges[0].unsent if self._exchanges else 0
 
     def leave(self) -> None:
-        """Make the next response the last one."""
+        """Close the connection after the requests that have arrived, or after the next request if
+        there is none."""
         self.leaving = True
         if self._exchanges:
             self._exchanges[-1].keep_alive = False
@@ -201,17 +222,19 @@ class Connection(Accepted):
         if self._is_stuck(now - self._client_timeout):
             self.transport.abort()
         elif self.transport.is_closing():
-            self._closed = self._closed or now
+            self._closing_since = self._closing_since or now
             if (
                 not self.blocked_since
-                and now - self._closed > self._client_timeout + _BUFFERED / RATE
+                and now - self._closing_since > self._client_timeout + _BUFFER_BYTES / RATE
             ):
                 self.transport.abort()
         elif self._linger_until:
             if now > self._linger_until or not self._has_unsent():
                 self.transport.close()
         elif self._input.read_paused or self._input.unparsed:
-            self.since = now  # the client waits for us, so its time does not count
+            # The gateway is holding back the client's input, so this time does not count towards
+            # the client's timeout.
+            self.since = now
         elif self._phase == _HEAD and now - self.since > self._client_timeout:
             self.reject(
                 ApiError(
@@ -234,10 +257,10 @@ class Connection(Accepted):
             self.transport.close()
 
     def _end(self) -> None:
-        """Close after the last response. TLS discards undelivered data shortly after a close, and
-        the kernel does so at once if input is unread. So after a large response, linger until the
-        client has read it."""
-        if self._sent > _AT_ONCE and not self.transport.is_closing():
+        """Close the connection after its last response. TLS discards undelivered data shortly after
+        a close, and the kernel does so at once if input is unread. So after a large response, the
+        connection lingers until the client has received it."""
+        if self._sent > _SMALL_RESPONSE_BYTES and not self.transport.is_closing():
             self._linger_until = self._loop.time() + self._client_timeout + self._sent / RATE
             self._input.discard()
             if self.transport.can_write_eof():
@@ -246,14 +269,14 @@ class Connection(Accepted):
             self.transport.close()
 
     def _has_unsent(self) -> bool:
-        """Whether the kernel has undelivered bytes for the client. If it has none, no layer above
-        it has any."""
+        """Return whether the kernel's send queue has bytes that the client has not received. If
+        that queue is empty, so are the buffers of TLS and of the transport."""
         fileno = self.transport.get_extra_info("socket").fileno()
         return any(fcntl.ioctl(fileno, termios.TIOCOUTQ, bytes(4)))
 
     def reject(self, problem: ApiError) -> None:
-        """Answer without the application, and end the connection. Complete requests that came
-        earlier are answered first."""
+        """Send an error response without calling the handler, and close the connection. Complete
+        requests that came earlier are answered first."""
         if self.transport.is_closing() or self._pending_error is not None:
             return
         exchanges = self._exchanges
@@ -282,7 +305,8 @@ class Connection(Accepted):
         )
 
     def _disconnect(self) -> None:
-        """Nothing more can be sent, so let the handler and the task know."""
+        """Mark all pending requests as disconnected and cancelled, and wake their handler and the
+        task that serves this connection."""
         self._ended = True
         for exchange in self._exchanges:
             exchange.disconnected = True
@@ -290,7 +314,7 @@ class Connection(Accepted):
             exchange.notify()
         self._wake()
 
-    # For the transport and the input buffer.
+    # The transport and the input buffer call the following methods.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -310,15 +334,17 @@ class Connection(Accepted):
 
     def parse_size(self) -> int:
         """Return how many bytes to parse next, or 0 while a pipelined request waits. The rest of a
-        body of known length is taken in one piece, because that costs no more than a slice."""
+        body of known length is parsed in one piece, because that takes no longer than an ordinary
+        slice of :data:`SLICE` bytes."""
         return 0 if len(self._exchanges) > 1 else max(SLICE, self._length - self._received)
 
     def parse(self, data: bytes) -> None:
-        self._unread += len(data)
+        self._overhead_bytes += len(data)
         self._parts = 0
-        # The gateway made the cut between two slices, so it does not count as a chunk of the
-        # client's.
-        self._pieces -= self._phase == _BODY
+        # The gateway itself splits a body between two slices, so that split must not count towards
+        # the client's limit on chunks.
+        if self._phase == _BODY:
+            self._pieces -= 1
         try:
             while True:
                 try:
@@ -329,10 +355,10 @@ class Connection(Accepted):
                         return
                     data = self._head_without_upgrade() + data[upgrade.args[0] :]
         except httptools.HttpParserError as error:
-            ours = error.__context__
+            callback_error = error.__context__
             self.reject(
-                ours
-                if isinstance(ours, ApiError)
+                callback_error
+                if isinstance(callback_error, ApiError)
                 else ApiError(
                     "bad-request",
                     "the request is not valid HTTP/1.1: check whether the URL should begin with "
@@ -340,7 +366,7 @@ class Connection(Accepted):
                 )
             )
         self.costly |= self._parts > COSTLY
-        if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
+        if self._overhead_bytes > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.reject(
                 ApiError(
                     "too-large",
@@ -363,7 +389,7 @@ class Connection(Accepted):
             return False
         handler = None
         with contextlib.suppress(httptools.HttpParserInvalidURLError, UnicodeError):
-            handler = self.websockets(_target(self._url)[0], self._headers)
+            handler = self.websockets(_path_and_query(self._url)[0], self._headers)
         if handler is None:
             return False
         rest += self._input.unparsed
@@ -382,7 +408,8 @@ class Connection(Accepted):
         return True
 
     def _head_without_upgrade(self) -> bytes:
-        """The request's head again, without its upgrade, for a new parser."""
+        """Replace the parser, and return the request line and headers without the ``Upgrade``
+        header, so that the new parser reads them as an ordinary request."""
         method = self._parser.get_method()
         version = self._parser.get_http_version()
         if method == b"CONNECT":
@@ -392,23 +419,23 @@ class Connection(Accepted):
         self._parser = self._new_parser()
         return b"\r\n".join(lines) + b"\r\n\r\n"
 
-    # For the parser.
+    # The HTTP parser calls the following methods.
 
     def on_message_begin(self) -> None:
-        self._parts += _REQUEST
+        self._parts += _PARTS_PER_REQUEST
         self._url = b""
         self._headers = {}
         self._phase = _HEAD
         self.since = self._loop.time()
-        self._fields = self._unread = self._received = self._length = self._pieces = 0
+        self._header_count = self._overhead_bytes = self._received = self._length = self._pieces = 0
 
     def on_url(self, url: bytes) -> None:
         self._url += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._parts += 1
-        self._fields += 1
-        if self._fields > HEADERS:
+        self._header_count += 1
+        if self._header_count > HEADERS:
             raise ApiError(
                 "too-large",
                 f"the request has more than {HEADERS} headers: send fewer",
@@ -421,8 +448,10 @@ class Connection(Accepted):
     def on_headers_complete(self) -> None:
         parser = self._parser
         if parser.should_upgrade():
-            return  # the head comes again, without the upgrade
-        exchange = Exchange(parser.get_method().decode(), *_target(self._url), self._headers)
+            return  # `parse` either upgrades, or parses the head again without the upgrade.
+        exchange = Exchange(
+            parser.get_method().decode(), *_path_and_query(self._url), self._headers
+        )
         exchange.flow = self._input
         exchange.address = self._input.address
         exchange.keep_alive = (
@@ -430,11 +459,11 @@ class Connection(Accepted):
         )
         self._phase = _BODY
         self.since = self._loop.time()
-        self._unread = 0
+        self._overhead_bytes = 0
         # The parser has checked this header.
         self._length = int(self._headers.get(b"content-length", b"").strip().lstrip(b"0") or 0)
         self._exchanges.append(exchange)
-        if len(self._exchanges) > 1:  # the client did not wait for the response to the one before
+        if len(self._exchanges) > 1:  # This request is pipelined behind an unanswered one.
             self._input.pause_reading()
         elif self._task is None:
             self._task = self._loop.create_task(self._serve())
@@ -445,7 +474,7 @@ class Connection(Accepted):
 
     def on_body(self, body: bytes) -> None:
         self._received += len(body)
-        self._unread = 0
+        self._overhead_bytes = 0
         self._pieces += 1
         self._parts += 1
         if self._pieces > PIECES + self._received // PIECE_BYTES:
@@ -456,14 +485,14 @@ class Connection(Accepted):
         if self._exchanges:  # otherwise the request is answered already
             exchange = self._exchanges[-1]
             exchange.body += body
-            if len(exchange.body) > _BUFFERED:
+            if len(exchange.body) > _BUFFER_BYTES:
                 self._input.pause_reading()
             exchange.notify()
 
     def on_message_complete(self) -> None:
         if self._phase == _HEAD:
             return
-        self._unread = 0
+        self._overhead_bytes = 0
         if self._exchanges:
             self._phase = _ANSWERING
             self._exchanges[-1].more_body = False
@@ -472,6 +501,6 @@ class Connection(Accepted):
                 # The end of a large body has paused the reading. Without reading, the connection
                 # would not notice that the client leaves, and its request would not be cancelled.
                 self._input.resume_reading()
-        else:  # it was answered before its whole body had come
+        else:  # The request was answered before its whole body had arrived.
             self._phase = _WAITING
             self.since = self._loop.time()

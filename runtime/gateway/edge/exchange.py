@@ -32,26 +32,30 @@ HEADERS: Final[Headers] = (
     (b"referrer-policy", b"no-referrer"),
     (b"content-security-policy", b"default-src 'none'; frame-ancestors 'none'"),
 )
-"""Every response has these, unless it sets them itself."""
+"""The default headers of every response. A response can override each of them."""
 PIECE: Final = 256 << 10
-"""TLS passes a whole write to the layer below, and then reports an empty buffer. That would hide a
-large response from the limits for slow clients, so it gets this many bytes at a time."""
+"""The most bytes that are written to a TLS transport at a time. TLS passes a whole write to the
+layer below, and then reports an empty buffer, so one large write would escape the limits for slow
+clients."""
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
-"""The tab is missing here, because a header's value may contain one."""
+"""The control characters that a header must not contain. The tab is left out, because it is allowed
+in a value."""
 
 continues: Final = re.compile(rb'"(?:session|baton)": ?"').search
-"""Returns whether a body seems to continue a session or a stream of Hrana."""
+"""Searches a request body for a string member ``session`` or ``baton``. A match suggests that the
+request continues a session or a Hrana stream."""
 new_request_id: Final = randomness.name
 """Returns 16 random hexadecimal digits."""
 
 
 @lru_cache(256)
 def head_of(status: int, content_type: str, headers: Headers) -> bytes:
-    """The status line and the headers that many responses share, each with its line end. Raises
+    """Return the status line and the headers of a response, including the default headers, each
+    line with its CRLF. The caller adds the length, the request id and the empty line. Raises
     ValueError if a header has a control character."""
-    typed = {b"content-type": content_type.encode()} if content_type else {}
+    type_header = {b"content-type": content_type.encode()} if content_type else {}
     fields = [*headers, *(field for field in HEADERS if field[0] not in dict(headers))]
-    fields += typed.items()
+    fields += type_header.items()
     lines = b"".join([b"%b: %b\r\n" % field for field in fields])
     if len(lines) - len(lines.translate(None, _CONTROLS)) != 2 * len(fields):
         raise ValueError("a header has a control character")
@@ -66,21 +70,25 @@ class ClientRequest:
     no part of the gateway uses the first one and another part the last one."""
 
     caller: Caller = Caller("")
-    """Its application is empty until a key or token has been accepted."""
+    """Who has sent the request. The caller's application is empty until a key or token has been
+    accepted."""
     address: str = ""
-    """The IP address from which its connection came. No header changes it, because any client could
-    send that header."""
+    """The IP address of the client's connection. Headers such as ``X-Forwarded-For`` do not change
+    it, because any client could send them."""
     database: str = ""
-    """The database that its address names, or that the beginning of its body seems to name."""
+    """The database that the request's URL or headers name, or that the beginning of its body seems
+    to name."""
     in_transaction: bool = False
     """Whether the request seems to continue a transaction, or may do so because its body has not
     arrived yet. This only gives it priority over other requests of its application."""
     node: str = ""
-    """The peer id of the node that answers. It is shown only to a caller with a key or token."""
+    """The peer id of this node, for the response header ``X-Torpor-Node``. It is set only if the
+    caller has a key or token."""
     call: Call | None = None
     scheduler: Scheduler
     admission: Admission
-    """These two are set once they have admitted the request."""
+    """``scheduler`` and ``admission`` are the worker's, and are set once the request has been
+    admitted."""
     sent: int = 0
     """The bytes of the response's body that were written."""
     response_started: bool = False
@@ -102,38 +110,42 @@ class Exchange(ClientRequest):
     """Headers that are added to any response to this request."""
     response_complete: bool = False
     unsent: int = 0
-    """The bytes of the response that wait here for a slow client."""
+    """The bytes of the current :meth:`write` that have not been passed to the transport yet,
+    because the client reads slowly."""
 
     keep_alive: bool = False
     body: bytes = b""
-    """What has arrived of the request's body, and was not read yet."""
+    """The part of the request's body that has arrived, but that the handler has not read yet."""
     more_body: bool = True
     disconnected: bool = False
     flow: InputBuffer
 
-    _news: asyncio.Future[None] | None = None
-    _continued: bool = False
+    _notified: asyncio.Future[None] | None = None
+    _has_sent_continue: bool = False
     _head: bytes = b""
-    _left: int | None = None
+    _bytes_left: int | None = None
     """The number of bytes that the response's body still lacks, or None if it is chunked."""
 
     def notify(self) -> None:
         """Wake the handler, because more of the body has arrived or the connection has ended."""
-        if self._news is not None and not self._news.done():
-            self._news.set_result(None)
+        if self._notified is not None and not self._notified.done():
+            self._notified.set_result(None)
 
     async def _wait(self) -> None:
         self.flow.resume_reading()
-        self._news = asyncio.get_running_loop().create_future()
-        await self._news
+        self._notified = asyncio.get_running_loop().create_future()
+        await self._notified
 
     async def read(self) -> bytes:
         """Return the next part of the request's body. It is the last one if :attr:`more_body` is
         false afterwards. Raises :class:`ApiError` if the client has left, or if its credential has
-        ended meanwhile."""
+        expired or was revoked meanwhile."""
         while self.more_body and not self.body and not self.disconnected:
-            if not self._continued and self.headers.get(b"expect", b"").lower() == b"100-continue":
-                self._continued = True
+            if (
+                not self._has_sent_continue
+                and self.headers.get(b"expect", b"").lower() == b"100-continue"
+            ):
+                self._has_sent_continue = True
                 self.flow.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             await self._wait()
         if self.disconnected:
@@ -159,7 +171,9 @@ class Exchange(ClientRequest):
             )
         body = b"".join(parts)
         ticket = self.ticket
-        if self.in_transaction and not continues(body):  # That was assumed while it was unknown.
+        if self.in_transaction and not continues(body):
+            # The request had the priority of a transaction's step only because its body had not
+            # arrived yet.
             self.in_transaction = ticket.essential = False
             self.admission.readmit(ticket, ticket.tenant[1])
         return body
@@ -184,10 +198,10 @@ class Exchange(ClientRequest):
         chunked."""
         head = head_of(status, content_type, headers + self.response_headers)
         self.response_started = True
-        self._left = length
+        self._bytes_left = length
         if status == 304:  # Not Modified never has a body
             framing = b""
-            self._left = 0
+            self._bytes_left = 0
         elif length is None:
             framing = b"transfer-encoding: chunked\r\n"
         else:
@@ -197,17 +211,18 @@ class Exchange(ClientRequest):
 
     async def write(self, body: bytes, *, last: bool = False) -> None:
         """Send a part of the response's body, and wait while the client does not read. Does nothing
-        if the client has left. Raises ValueError if the body has another length than its head
-        says, and :class:`ApiError` if the caller's credential has ended during a stream."""
+        if the client has left. Raises ValueError if the body's length differs from its
+        Content-Length, and :class:`ApiError` if the caller's credential expires or is revoked
+        during a chunked response."""
         flow = self.flow
-        continues_stream = self._left is None and self.sent > 0 and body != b""
-        if self._left is not None:
-            self._left -= len(body)
-            if self._left < 0 or (last and self._left):
+        continues_stream = self._bytes_left is None and self.sent > 0 and body != b""
+        if self._bytes_left is not None:
+            self._bytes_left -= len(body)
+            if self._bytes_left < 0 or (last and self._bytes_left):
                 raise ValueError("a response differs from its Content-Length")
         if self.method == "HEAD":
             body = b""
-        elif self._left is None:
+        elif self._bytes_left is None:
             body = b"%x\r\n%b\r\n" % (len(body), body) if body else b""
             body += b"0\r\n\r\n" if last else b""
         size = PIECE if flow.encrypted else len(body) + 1

@@ -6,8 +6,9 @@
   then those longest without a complete request, then those that do not read their responses.
   If all are busy, each ends with its next response, so no client can keep its connection by
   always having a request in flight.
-- Unread responses are limited in bytes. Beyond the limit, the oldest one is dropped of the
-  database with the most, in the application with the most.
+- The memory for unread responses is limited. Beyond the limit, the listener finds the application
+  with the most unread bytes, and its database with the most, and aborts the connection of that
+  database that has been blocked longest.
 - Each handshake uses the current certificate.
 
 asyncio's servers do not fit: they accept until closed, and do not report what they have accepted.
@@ -33,22 +34,25 @@ from runtime.gateway.log import Log
 
 HANDSHAKE_S: Final = 5.0
 TLS_CLOSE_S: Final = 2.0
-"""How long the other side has to close a TLS connection that we end."""
+"""How long the client has to complete the shutdown of a TLS connection that the gateway closes."""
 SWEEP_S: Final = 1.0
 """Time between two checks for slow connections."""
 GRACE_S: Final = 1.0
 """A connection that has waited for a request for less than this is not closed to make room, because
 the request may be in flight."""
 UNREAD_BYTES: Final = 256 << 20
-"""The memory for responses that clients have not read yet. A single one may be larger."""
-_AT_ONCE: Final = 16
+"""The most bytes that a listener holds for responses that slow clients have not read yet. A single
+response may exceed this limit if it is the only one."""
+_ACCEPT_BATCH: Final = 16
 """The most connections that are accepted before the event loop runs anything else."""
-_SHED: Final = 256
-"""If most connections are in their handshake, this many of the oldest are closed, however young.
-Otherwise new clients would time out in the backlog."""
+_SHED_HANDSHAKES: Final = 256
+"""When a full listener has most of its connections in their handshake, it closes this many of the
+oldest handshakes, even those younger than :data:`GRACE_S`. Otherwise new clients would time out in
+the backlog."""
 _SHED_PAUSE_S: Final = 0.5
-"""The pause after marking all connections for closing, which takes some milliseconds."""
-_FULL: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
+"""After a full listener has marked all its connections for closing, it waits this long before it
+tries to make room again, because marking them takes some milliseconds."""
+_OUT_OF_RESOURCES: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
 
 class Listener:
@@ -77,11 +81,12 @@ class Listener:
         self._log = log
         self._loop = asyncio.get_running_loop()
         self._opening: dict[asyncio.Task[None], float] = {}
-        """Handshake → when it began."""
+        """The task of each connection that is still in its handshake, and the loop time at which it
+        was accepted."""
         self.connections: set[Accepted] = set()
         self._accepting = self._leaving = False
         self._shed_at = -math.inf
-        self._tick: asyncio.TimerHandle | None = None
+        self._sweep_timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         self._resume()
@@ -93,21 +98,22 @@ class Listener:
         return bool(self._opening or self.connections or self.tasks)
 
     def leave(self) -> None:
-        """Accept no more connections. Those that exist get their last responses."""
+        """Stop accepting connections, and make each existing connection close after its last
+        response."""
         self._leaving = True
         self._pause()
         for connection in self.connections:
             connection.leave()
 
     def close_idle(self) -> None:
-        """After :meth:`leave`: close the connections on which nothing is in flight."""
+        """Close the connections on which no request is in flight. Call this after :meth:`leave`."""
         for connection in [candidate for candidate in self.connections if candidate.idle]:
             connection.transport.close()
 
     def abort(self) -> None:
         """Cancel all remaining handshakes and requests, and abort all connections."""
-        if self._tick is not None:
-            self._tick.cancel()
+        if self._sweep_timer is not None:
+            self._sweep_timer.cancel()
         for task in (*self._opening, *self.tasks):
             task.cancel()
         for connection in list(self.connections):
@@ -127,27 +133,27 @@ class Listener:
         if self._is_full():
             if self._loop.time() >= self._shed_at + _SHED_PAUSE_S:
                 self._make_room()
-            self._pause()  # until a connection ends, or the next sweep
-        for _ in range(_AT_ONCE):
-            if self._is_full():  # room is made only once it is certain that somebody waits
+            self._pause()  # Accepting resumes when a connection ends, or at the next sweep.
+        for _ in range(_ACCEPT_BATCH):
+            if self._is_full():
+                # The next call makes room. It comes only if another client is really waiting.
                 return
             try:
                 accepted, _address = self._listener.accept()
-            except (
-                BlockingIOError,
-                ConnectionAbortedError,
-            ):  # another worker took it, or the client has left
+            except (BlockingIOError, ConnectionAbortedError):
+                # Another worker has accepted the connection, or the client has left.
                 return
             except OSError as error:
-                if error.errno == errno.EINVAL:  # the node stops, and lets nobody connect any more
+                if error.errno == errno.EINVAL:
+                    # The node is stopping, and has shut the socket down.
                     self._pause()
                     return
-                if error.errno not in _FULL:
+                if error.errno not in _OUT_OF_RESOURCES:
                     raise
                 self._log.info(
                     "accept failed", because=error.strerror, connections=len(self.connections)
                 )
-                self._pause()  # until the next sweep
+                self._pause()  # Accepting resumes at the next sweep at the latest.
                 return
             task = self._loop.create_task(self._serve(accepted))
             self._opening[task] = self._loop.time()
@@ -161,31 +167,33 @@ class Listener:
         return len(self.connections) + len(self._opening) >= self._limit
 
     def _make_room(self) -> None:
-        before = self._loop.time() - GRACE_S
-        stuck = [task for task, began in self._opening.items() if began <= before]
-        if len(self._opening) > max(_SHED, self._limit // 2):
-            stuck = stuck or list(islice(self._opening, _SHED))
+        """Close some connections of a full listener, in the order that the module's docstring
+        gives."""
+        grace_began = self._loop.time() - GRACE_S
+        stuck = [task for task, began in self._opening.items() if began <= grace_began]
+        if len(self._opening) > max(_SHED_HANDSHAKES, self._limit // 2):
+            stuck = stuck or list(islice(self._opening, _SHED_HANDSHAKES))
         for task in stuck:
             task.cancel()
         if stuck:
             return
-        waiting = [
+        victims = [
             connection
             for connection in self.connections
-            if connection.anonymous and connection.created_at <= before
+            if connection.anonymous and connection.created_at <= grace_began
         ]
-        waiting = waiting or [
+        victims = victims or [
             connection
             for connection in self.connections
-            if connection.unserved and connection.since <= before
+            if connection.unserved and connection.since <= grace_began
         ]
-        waiting = waiting or [
-            connection for connection in self.connections if connection.too_slow(before)
+        victims = victims or [
+            connection for connection in self.connections if connection.too_slow(grace_began)
         ]
-        several = max(1, min(_AT_ONCE, self._limit // 100))
-        for connection in heapq.nsmallest(several, waiting, key=lambda candidate: candidate.since):
+        count = max(1, min(_ACCEPT_BATCH, self._limit // 100))
+        for connection in heapq.nsmallest(count, victims, key=lambda candidate: candidate.since):
             connection.transport.abort()
-        if not waiting:
+        if not victims:
             self._shed_at = self._loop.time()
             for connection in self.connections:
                 connection.make_room()
@@ -204,12 +212,14 @@ class Listener:
                     ssl_handshake_timeout=HANDSHAKE_S,
                     ssl_shutdown_timeout=TLS_CLOSE_S,
                 )
-        except OSError as error:  # TLS errors too: the client speaks another protocol, or has left
+        except OSError as error:
+            # This includes TLS errors. The client speaks another protocol, or has left.
             self._log.debug("handshake failed", because=str(error))
 
     async def _first_byte(self, accepted: socket.socket) -> None:
-        """Wait for the first byte. Only then is a connection worth the memory and the time of TLS.
-        Raises TimeoutError."""
+        """Wait until the client has sent its first byte, so that a silent connection costs none of
+        the memory and CPU time of TLS. Closes the socket and raises TimeoutError after
+        :data:`HANDSHAKE_S`."""
         readable = asyncio.Event()
         try:
             self._loop.add_reader(accepted.fileno(), readable.set)
@@ -241,10 +251,11 @@ class Listener:
             connection.check_timeouts(now)
         self.limit_unread()
         self._resume()
-        self._tick = self._loop.call_later(SWEEP_S, self._sweep)
+        self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
 
     def limit_unread(self) -> None:
-        """Close connections until the responses that wait for slow clients fit into their limit."""
+        """Abort connections of slow clients until their unread responses fit into
+        :data:`UNREAD_BYTES`, or only one such connection is left."""
         slow = sorted(
             (connection for connection in self.connections if connection.unread_bytes),
             key=lambda connection: connection.blocked_since,
@@ -259,7 +270,8 @@ class Listener:
 
 
 def _largest(connections: list[Accepted], holder: Callable[[Accepted], str]) -> list[Accepted]:
-    """Return the connections of the holder with the most unread bytes, in the same order."""
+    """Group the connections by ``holder``, which gives the application or database of each, and
+    return the group with the most unread bytes, in its original order."""
     sizes = Counter[str]()
     for connection in connections:
         sizes[holder(connection)] += connection.unread_bytes

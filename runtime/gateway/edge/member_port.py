@@ -1,8 +1,9 @@
 """Accepts the links of other nodes' gateways.
 
-They come to a listening socket of their own. It accepts only TLS, and only gateways whose
-certificates were signed by known nodes; it reads nothing from others. A call that arrives here is
-forwarded again only if it asks for a relay.
+A link is a TLS connection over which another gateway forwards calls to this one. Links arrive at a
+listening socket of their own, which accepts only gateways whose certificates were signed by known
+nodes, and reads nothing from others. A call that arrives here is forwarded again only if it asks
+for a relay.
 """
 
 from __future__ import annotations
@@ -16,11 +17,13 @@ from runtime.gateway.edge.accepted import Accepted, Owner
 from runtime.gateway.routing.link import IDLE_S, Answer, IncomingLink
 
 KEEP_ALIVE_S: Final = 4 * IDLE_S
-"""The other side closes an idle link long before this, unless its machine is down."""
+"""An incoming link on which nothing has arrived for this long is aborted. The other gateway closes
+an idle link much earlier, unless its machine is down."""
 
 
 class MemberPort:
-    """The links of other gateways. ``answer`` runs their calls."""
+    """Tracks the connections from other nodes' gateways, and which certificates are trusted.
+    ``answer`` runs the calls that those gateways forward."""
 
     def __init__(self, answer: Answer) -> None:
         self.answer = answer
@@ -28,7 +31,8 @@ class MemberPort:
         self.connections: set[MemberConnection] = set()
 
     def trust(self, fingerprints: Iterable[bytes]) -> None:
-        """Accept calls only from these gateways from now on."""
+        """Trust only the gateways whose certificates have these fingerprints from now on, and abort
+        the connections of all others."""
         self.trusted = frozenset(fingerprints)
         for connection in [*self.connections]:
             if connection.fingerprint not in self.trusted:
@@ -36,7 +40,8 @@ class MemberPort:
 
 
 class MemberConnection(IncomingLink, Accepted):
-    """One link, after its handshake."""
+    """A connection from another node's gateway, after its TLS handshake. It is aborted at once
+    unless that gateway's certificate is trusted."""
 
     def __init__(self, port: MemberPort, owner: Owner) -> None:
         IncomingLink.__init__(self, port.answer, owner.tasks)

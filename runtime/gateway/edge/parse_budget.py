@@ -1,9 +1,10 @@
 """Bounds the time that parsing takes in each iteration of the event loop.
 
-Some bytes cost a thousand times as much as others: tiny chunks, headers, pipelined requests. Limits
-for one request do not help if thousands of connections send them at once. So the connections of a
-listener share a time budget, and are parsed in slices: authenticated ones first, costly ones last.
-Nothing is read from a connection while it has unparsed bytes.
+Tiny chunks, headers and pipelined requests can take a thousand times as long to parse as other
+input of the same size. Limits for one request do not help if thousands of connections send such
+input at once. So the connections of a listener share a time budget, and their input is parsed in
+small *slices*. Authenticated connections go first, and *costly* ones, which have sent such input,
+go last. Nothing is read from a connection while it has unparsed bytes.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from runtime.common.machine import clock
 
 BUDGET_S: Final = 0.002
 SLICE: Final = 1_024
-"""Bytes that are parsed at once. The worst input takes half a millisecond."""
+"""The number of bytes that are parsed in one step. The worst input of this size takes half a
+millisecond."""
 _NOTHING: Final = memoryview(b"")
 
 
@@ -42,13 +44,15 @@ class ParseBudget:
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._queues = deque[InputBuffer](), deque[InputBuffer](), deque[InputBuffer]()
-        """The connections that wait: those with a key, those without, and the costly ones."""
+        """The connections that wait for parsing time, in three queues by priority: authenticated
+        ones, anonymous ones, and costly ones."""
         self._until = 0.0
         """The monotonic time at which this iteration's budget ends, or 0 if nothing was parsed in
         it yet."""
 
     def left(self) -> bool:
-        """Whether this iteration has time for one more slice."""
+        """Return whether this iteration of the event loop has parsing time left. The first call in
+        an iteration starts its budget."""
         if not self._until:
             self._until = clock.monotonic() + BUDGET_S
             self._loop.call_soon(self._next)
@@ -56,6 +60,7 @@ class ParseBudget:
         return clock.monotonic() < self._until
 
     def wait(self, buffer: InputBuffer, reader: Reader) -> None:
+        """Queue a connection's input, to be parsed in a later iteration of the event loop."""
         self._queues[2 if reader.costly else reader.anonymous].append(buffer)
         self.left()
 
@@ -73,8 +78,8 @@ class ParseBudget:
 
 
 class InputBuffer:
-    """The bytes of one connection that are not parsed yet, and its flow control in both
-    directions."""
+    """Holds the input of one connection that has not been parsed yet, and manages the connection's
+    flow control for both reading and writing."""
 
     def __init__(self, transport: asyncio.Transport, reader: Reader, budget: ParseBudget) -> None:
         self.transport = transport
@@ -92,29 +97,33 @@ class InputBuffer:
 
     def receive(self, data: bytes) -> None:
         reader = self._reader
-        whole = not (self.unparsed or self.read_paused) and len(data) <= reader.parse_size()
-        if whole and not reader.costly and self._budget.left():
+        fits_one_slice = (
+            not (self.unparsed or self.read_paused) and len(data) <= reader.parse_size()
+        )
+        if fits_one_slice and not reader.costly and self._budget.left():
             reader.parse(data)
             return
         self.unparsed = memoryview(bytes(self.unparsed) + data)
-        while not (self._queued or reader.costly) and self._wanted() and self._budget.left():
-            self._slice()
+        while (
+            not (self._queued or reader.costly) and self._next_slice_size() and self._budget.left()
+        ):
+            self._parse_slice()
         self._update()
 
     def resume_parsing(self) -> None:
         self._queued = False
-        self._slice()
+        self._parse_slice()
         self._update()
 
-    def _slice(self) -> None:
-        if size := self._wanted():
+    def _parse_slice(self) -> None:
+        if size := self._next_slice_size():
             data, self.unparsed = self.unparsed[:size], self.unparsed[size:] or _NOTHING
             self._reader.parse(bytes(data))
 
     def _update(self) -> None:
         """Join the budget's queue if there is input to parse, and read from the socket only if
         there is none."""
-        if not self._queued and self._wanted():
+        if not self._queued and self._next_slice_size():
             self._queued = True
             self._budget.wait(self, self._reader)
         reading = not (self.unparsed or self.read_paused)
@@ -122,7 +131,7 @@ class InputBuffer:
             self._reading = reading
             (self.transport.resume_reading if reading else self.transport.pause_reading)()
 
-    def _wanted(self) -> int:
+    def _next_slice_size(self) -> int:
         if not self.unparsed or self.read_paused or self.transport.is_closing():
             return 0
         return self._reader.parse_size()
@@ -151,5 +160,6 @@ class InputBuffer:
         self._writable.set()
 
     async def drain(self) -> None:
-        """After :meth:`pause_writing`, wait until the client has read, or has left."""
+        """Wait until writing may resume, because the client has read enough or has disconnected.
+        Call this only after :meth:`pause_writing`."""
         await self._writable.wait()

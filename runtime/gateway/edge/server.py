@@ -18,12 +18,12 @@ from runtime.gateway.edge.accepted import Accepted
 from runtime.gateway.edge.listener import Listener
 
 _POLL_S: Final = 0.02
-"""The interval between two checks while the server stops."""
+"""How often a stopping server checks whether its connections and requests have ended."""
 
 
 class Server:
-    """Accepts connections from its creation until :meth:`leave`. The first of the ``listeners`` is
-    the one for clients."""
+    """Runs a worker's listeners, which accept connections from the moment this object is created
+    until :meth:`leave` is called. The first of the ``listeners`` is the one for clients."""
 
     def __init__(self, listeners: Sequence[Listener]) -> None:
         self._listeners = listeners
@@ -59,13 +59,15 @@ class Server:
             listener.leave()
 
     def redirect(self) -> None:
-        """Make the clients reconnect whose connections tie them to this node."""
+        """Close the long-lived connections (WebSockets), so that their clients reconnect, and a
+        load balancer can send them to another node."""
         for listener in self._listeners:
             for connection in list(listener.connections):
                 connection.redirect()
 
     async def stopped(self) -> None:
-        """Wait for :meth:`leave`, and then for the end of all connections and requests."""
+        """Wait until :meth:`leave` has been called, and all connections and requests have ended.
+        Whatever remains at the deadline is aborted."""
         await self._leaving.wait()
         clock = asyncio.get_running_loop().time
         while any(listener.busy for listener in self._listeners) and clock() < self._until:

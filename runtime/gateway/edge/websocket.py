@@ -27,7 +27,8 @@ from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
 
 _REASON_BYTES: Final = 120
 _COSTLY: Final = 16
-"""A connection is costly once one slice has had this many frames."""
+"""A connection is marked as costly, and from then on parsed after all others, once its input has
+had more than this many frames per :data:`SLICE` bytes."""
 _KEEP_ALIVE: Final = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}
 
 
@@ -36,14 +37,15 @@ def _keep_alive(transport: asyncio.Transport) -> None:
     vanished. Otherwise the connection would count towards the limit for ever. A WebSocket ping
     would not work, because some clients answer it only during a request."""
     raw = transport.get_extra_info("socket")
-    with contextlib.suppress(OSError):  # it has ended already
+    with contextlib.suppress(OSError):  # The connection may be closed already.
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for option, value in _KEEP_ALIVE.items():
             raw.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 class MessageHandler(Protocol):
-    """See :class:`runtime.gateway.api.hrana.socket.Socket`."""
+    """The protocol that runs on a WebSocket: it receives the messages, and reports whether it has
+    work in progress. :class:`runtime.gateway.api.hrana.socket.Socket` implements it."""
 
     subprotocol: str
     application: str
@@ -65,10 +67,11 @@ class MessageHandler(Protocol):
 
 
 class WebSocket(Accepted):
-    """Takes over a transport whose request, with these ``headers``, asks for the upgrade.
+    """A WebSocket connection. It takes over the transport of an HTTP connection whose request, with
+    these ``headers``, asks for the upgrade.
 
-    ``timeout``: seconds for the client to authenticate, and to send a short message.
-    Raises :class:`ApiError` if the handshake is not valid."""
+    ``timeout`` is the number of seconds that the client has to authenticate, and to send a short
+    message. Raises :class:`ApiError` if the handshake is not valid."""
 
     def __init__(
         self,
@@ -106,7 +109,7 @@ class WebSocket(Accepted):
         transport.write(response)
         handler.opened(self)
 
-    # For the handler.
+    # The message handler calls the following methods.
 
     async def send(self, message: bytes) -> None:
         """Send a text message, and wait while the client does not read."""
@@ -152,7 +155,7 @@ class WebSocket(Accepted):
         if self._frames.state is ConnectionState.OPEN and not self.transport.is_closing():
             self.transport.write(self._frames.send(event))
 
-    # For the listener.
+    # The listener uses the following members.
 
     @property
     def application(self) -> str:
@@ -188,7 +191,7 @@ class WebSocket(Accepted):
         if self._is_stuck(now - self._timeout) or now - self._closed_at > self._timeout:
             self.transport.abort()
         elif self._input.read_paused or self._input.unparsed:
-            pass  # the client waits for us
+            pass  # The gateway is holding back the client's input, so the client is not late.
         elif self.anonymous and now - self.created_at > self._timeout:
             self.close(
                 CloseReason.POLICY_VIOLATION,
@@ -200,7 +203,7 @@ class WebSocket(Accepted):
                 f"a message arrives more slowly than {RATE} bytes a second",
             )
 
-    # For the transport and the input buffer.
+    # The transport and the input buffer call the following methods.
 
     def data_received(self, data: bytes) -> None:
         self._input.receive(data)
@@ -214,7 +217,8 @@ class WebSocket(Accepted):
         self._frames.receive_data(data)
         for count, event in enumerate(self._frames.events()):
             self.costly |= count > _COSTLY * self.parse_size() // SLICE
-            if isinstance(event, events.CloseConnection):  # also for a frame that is not valid
+            if isinstance(event, events.CloseConnection):
+                # wsproto also reports an invalid frame with this event.
                 if self._frames.state in (ConnectionState.OPEN, ConnectionState.REMOTE_CLOSING):
                     self.transport.write(self._frames.send(event.response()))
                 self._closed_at = min(self._closed_at, self._loop.time())

@@ -1,8 +1,8 @@
 """Runs the process that serves ``/metrics``. Only the node starts it.
 
 The command is ``python -m runtime.gateway.metrics_server LISTENER DATA_DIR``. Its connections have
-the same bounds as those of the gateway. It ends when its standard input does: then the node has
-ended.
+the same limits as those of the gateway. The process exits when its standard input is closed, which
+means that the node has ended.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from torpor.cli import rpc
 
 CONNECTIONS: Final = 500
 HEAD_TIMEOUT_S: Final = 10.0
-"""Seconds within which the head of a request must arrive."""
+"""The number of seconds in which a client must send the request line and the headers."""
 
 
 def application(data_dir: Path) -> Starlette:

@@ -26,43 +26,43 @@ from runtime.common.channel.histogram import BOUNDS
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 GAUGES: Final = {
-    "databases_underreplicated": "Databases with fewer replicas on live nodes than they want.",
-    "databases_without_quorum": "Databases of which no majority of the replicas is on live nodes.",
+    "databases_underreplicated": "Databases with too few replicas on live nodes.",
+    "databases_without_quorum": "Databases that lack a majority of replicas on live nodes.",
     "databases_in_conflict": "Databases whose name exists twice, or whose replicas differ.",
     "clock_offset_seconds": "How far this machine's clock is ahead of the cluster's time.",
-    "database_hourly_wakes_max": "The most wakes of one replica here, in this hour or in the last.",
-    "repairs_in_progress": "Databases for whose missing replica this node works now.",
+    "database_hourly_wakes_max": "The most wakes of any replica here, in this or the last hour.",
+    "repairs_in_progress": "Databases whose missing replica this node is helping to replace.",
     "replicas_replacing": "Replicas on this node whose database is replacing a member.",
     "starts_waiting": "Replicas that wait to start here, and queued wakes and creations.",
-    "replicas": "Databases of which this node has a replica.",
+    "replicas": "Databases that have a replica on this node.",
     "replicas_awake": "Replicas that are awake here.",
     "replicas_paused": "Awake replicas whose rqlited is paused here, because nothing needs it.",
     "replicas_awake_limit": "The setting database.max_databases.",
     "peers_known": "Nodes of the cluster, this one included.",
     "peers_live": "Nodes whose heartbeats arrive here, this one included.",
-    "stored_bytes": "What the replicas on this node hold.",
+    "stored_bytes": "The total size of the replicas on this node.",
     "disk_free_bytes": "Free space on the disk of the data directory.",
     "disk_size_bytes": "The size of the disk of the data directory.",
-    "writes_refused": "1 while this node takes only deletes, because its disk is nearly full.",
+    "writes_refused": "1 while this node accepts only deletes, because its disk is nearly full.",
     "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
-    "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
+    "certificate_expiry_timestamp_seconds": "When the TLS certificate for clients expires.",
     "backup_missing": "1 while this node has no bucket, and no operator has waived the backup.",
     "bucket_lag_seconds": "The age of the oldest write that the bucket may lack. NaN: unknown.",
-    "bucket_faults": "Failed restore tests, gaps and unreadable objects that remain.",
+    "bucket_faults": "Current bucket faults: failed restore tests, gaps and unreadable objects.",
 }
 COUNTERS: Final = {
-    "request_bytes": "Bodies of the requests of clients.",
-    "response_bytes": "Bodies of the answers to clients.",
-    "rqlited_cpu_seconds": "CPU time of rqlited processes, each until it was last seen.",
+    "request_bytes": "Bytes received in the bodies of clients' requests.",
+    "response_bytes": "Bytes sent in the bodies of responses to clients.",
+    "rqlited_cpu_seconds": "CPU time of this node's rqlited processes, each up to its last sample.",
     "node_cpu_seconds": "CPU time of the node's own process.",
     "bucket_requests": "Requests of this node to the bucket.",
     "bucket_restore_tests": "Restores from the bucket that this node has tested.",
 }
 HISTOGRAMS: Final = {
-    "request": "From the head of a client's request to the end of its answer, without long polls.",
-    "create": "From the first request for a new database until its replica here serves.",
-    "wake": "From the request to wake a replica here until it serves.",
-    "sleep": "From the decision that a database sleeps until it does, at the node that decided.",
+    "request": "Time from a request's headers to the end of its response, excluding long polls.",
+    "create": "Time from the first request for a new database until its replica here serves.",
+    "wake": "Time from the request to wake a replica here until it serves.",
+    "sleep": "Time from this node's decision to hibernate a database until the database sleeps.",
 }
 
 
@@ -104,7 +104,7 @@ class _Figures(Collector):
             "torpor_databases", "Databases of the whole cluster.", labels=["phase"]
         )
         failed = CounterMetricFamily(
-            "torpor_wakes_failed", "Wakes that this node refused or gave up.", labels=["reason"]
+            "torpor_wakes_failed", "Wakes that this node rejected or gave up.", labels=["reason"]
         )
         requests = CounterMetricFamily(
             "torpor_requests",

@@ -1,9 +1,11 @@
-"""A worker's sandboxes, and the limits on what they take. :mod:`runtime.sandbox` runs in them.
+"""A worker's sandbox processes, and the limits on the resources that they use. The code that runs
+inside them is in :mod:`runtime.sandbox`.
 
 Start with ``sandboxes``, which gives each job a process.
 
 - ``processes`` has the forked processes, and ``child`` is the socket to one of them.
-- ``budgets`` limits what the sandboxes of one database take together, and grants page caches.
+- ``budgets`` limits the CPU time, memory and temporary files of all sandboxes of one database, and
+  grants page caches.
 - ``stages`` keeps the edits of a large transaction, and ``storage`` enforces the quotas.
 - ``files`` starts the sandboxes of imports and exports.
 """

@@ -4,8 +4,9 @@ Each sandbox has limits of its own, but a database may have many of them. So the
 sandboxes that are in use:
 
 - At most one long statement for each core runs at a time. The others are stopped. The next turn
-  goes to the application that has lately had the fewest, and there to such a database. A short
-  statement therefore never competes with more than one long statement for a core.
+  goes to the application that has lately had the fewest turns, and within it to the database that
+  has had the fewest. A short statement therefore never competes with more than one long statement
+  for a core.
 - All sandboxes of a database together may have as much memory, and as many temporary files, as a
   single one. Beyond that, the largest is ended. The kernel measures both, so a sandbox cannot lie.
 - A long statement is ended when nobody wants its result any more. Nothing of it has been replicated
@@ -36,56 +37,68 @@ from runtime.common.requests.shares import Report, Shares, Tenant
 from runtime.gateway.pool.processes import Confined
 
 LONG_S: Final = 0.1
-"""A statement that has run for this long is a long one. This is also the length of its turns."""
+"""A statement that has run for this many seconds counts as *long*. Long statements take turns on
+the CPU, and each turn also lasts this long."""
 _DECAY: Final = 0.997
-"""The weight of earlier turns is multiplied by this at each turn, so it halves in 23 seconds."""
+"""The counts of recent CPU turns are multiplied by this factor at each turn, so they halve in 23
+seconds."""
 _FORGOTTEN: Final = 0.1
+"""A count of recent CPU turns is dropped once it has decayed to this value."""
 REPEATED_WITHIN_S: Final = 2.0
 """How long the step of a session goes on after its client has left, because the client may repeat
 it on another connection."""
 _BESIDE_ONE: Final = 1 / 16
-"""The share of a database's memory that its other sandboxes may have beside one that needs all."""
+"""A database's memory budget is enforced only if all its sandboxes except the largest together use
+more than this fraction of it. So a single large statement can run up to its own limit."""
 _REPORTED_S: Final = 1.0
-"""A statement that is stopped counts as a use of its share only after it has run for this long."""
+"""When a statement has to wait for its turn on the CPU, its database is reported as having reached
+its share, but only if the statement began more than this many seconds ago."""
 MEASURED_S: Final = 0.002
-"""A session is measured after its first step, and again after this much CPU time,
-because a measurement costs as much as a short statement."""
+"""The memory and temporary files of a session are measured after its first step, and then whenever
+it has used this much more CPU time. Measuring after every step would cost as much as a short
+statement."""
 _LEAST_GROWTH: Final = 1 << 20
 """A page cache grows by at least this many bytes."""
 
 
 @define(eq=False)
 class Account:
-    """The use of one sandbox, as long as a request or a session has it."""
+    """The resources that one sandbox uses while it is assigned to a request or a session."""
 
     process: Confined
     tenant: Tenant
     calls: Sequence[Call] = ()
-    """The calls whose statements it is running."""
+    """The calls whose statements the sandbox is running."""
     began: float | None = None
-    """The monotonic time at which it began them, or None if it is idle."""
+    """The monotonic time at which the sandbox began its current job, or None if it is idle."""
     problem: ApiError | None = None
-    """The reason why its process was killed here, if it was."""
+    """The error for which :meth:`end` has killed the sandbox, or None if it has not."""
     memory: int = 0
+    """The sandbox's memory in bytes at the last measurement, without its granted page cache."""
     files: int = 0
-    """The bytes of its memory and of its temporary files, when they were last measured."""
+    """The size in bytes of the sandbox's temporary files at the last measurement."""
     unmeasured_s: float = MEASURED_S
-    """The CPU time that it has taken since then."""
+    """The CPU seconds that the sandbox has used since its memory and files were last measured."""
     cache: int = 0
-    """The bytes that were granted for its page cache. ``memory`` leaves them out."""
+    """The bytes that were granted to the sandbox for a larger page cache. They are not included in
+    ``memory``."""
     repeatable: bool = False
-    """Whether its present job is a step that the client can repeat."""
+    """Whether the current job is a step of an existing session, which the client can repeat after
+    losing its connection."""
     wanted_at: float = 0.0
-    """The monotonic time at which that job was last seen to have a client."""
+    """The monotonic time at which a client was last seen to wait for the current job."""
 
     def end(self, problem: ApiError) -> None:
         """Kill the process. Its present or next job fails with ``problem``."""
-        self.problem, self.memory, self.files = self.problem or problem, 0, 0
+        self.problem = self.problem or problem
+        self.memory = 0
+        self.files = 0
         self.process.kill()
 
 
 class Budgets:
-    """The accounts of one worker."""
+    """Watches the sandboxes that one worker has in use, and enforces each database's budgets of CPU
+    time, memory and temporary files."""
 
     def __init__(self, limits: Limits, report: Report) -> None:
         self._limits = limits
@@ -94,16 +107,20 @@ class Budgets:
         self.accounts: set[Account] = set()
         self.caches = Shares("page caches", limits.worker_cache_bytes, report, limits.cache_bytes)
         self.timer: asyncio.TimerHandle | None = None
-        """Is set while the sandboxes are being watched."""
+        """The timer for the next periodic check of the sandboxes, or None if no check is
+        scheduled."""
         self._used: dict[str | Tenant | Account, float] = {}
-        """The recent turns of each application, database and long statement."""
+        """How many turns on the CPU each application, database and long statement has had recently.
+        The counts decay over time."""
 
     def watch(self) -> None:
-        """Watch the sandboxes until none is running a statement. :attr:`timer` must be None."""
+        """Begin the periodic checks of the sandboxes, which go on until none is running a
+        statement. Call this only while :attr:`timer` is None."""
         self.timer = asyncio.get_running_loop().call_later(LONG_S, self._sweep)
 
     def long(self) -> list[Account]:
-        """Return the accounts that are running a long statement."""
+        """Return the accounts of the sandboxes whose current job began more than :data:`LONG_S`
+        ago."""
         before = clock.monotonic() - LONG_S
         return [
             account
@@ -126,15 +143,18 @@ class Budgets:
             self.measure(long)
 
     def _take_turns(self, long: list[Account]) -> list[Account]:
-        """Let those statements run whose turn it is, and stop the others. Return the statements
-        that have run since the last call."""
+        """Give the next turn on the CPU to at most one long statement for each core, and stop the
+        others with SIGSTOP. Returns the accounts that were running during the previous turn."""
         ran = [account for account in long if not account.process.stopped]
         waiting = set(long)
-        # Use counts only while statements compete, so nobody pays later for an idle machine.
+        # Turns are remembered only while statements compete for the cores, so that no tenant is
+        # penalized later for having used an idle machine.
         kept = self._used.items() if len(long) > self._cores else ()
-        used = self._used = defaultdict(float, {h: n * _DECAY for h, n in kept if n > _FORGOTTEN})
+        used = self._used = defaultdict(
+            float, {key: turns * _DECAY for key, turns in kept if turns > _FORGOTTEN}
+        )
         for _ in range(min(self._cores, len(long))):
-            chosen = min(waiting, key=lambda account: [used[h] for h in _holders(account)])
+            chosen = min(waiting, key=lambda account: [used[key] for key in _holders(account)])
             for holder in _holders(chosen):
                 used[holder] += 1
             waiting.remove(chosen)
@@ -164,42 +184,47 @@ class Budgets:
         return True
 
     def release_cache(self, account: Account) -> None:
-        """Return a sandbox's page cache to the pool."""
+        """Give the bytes that were granted for a sandbox's page cache back to the worker's pool."""
         self.caches.release(account.tenant, account.cache)
         account.cache = 0
 
     def replied(self, account: Account, cpu_s: float) -> None:
-        """Account for a step of a session that has taken so much CPU time. This may end the
-        session's sandbox, or another one of its database."""
+        """Record that a session's step has used ``cpu_s`` seconds of CPU time, and measure its
+        sandbox if that is due. If the database is over a budget, this kills its largest sandbox,
+        which may be this one."""
         account.unmeasured_s += cpu_s
         if account.unmeasured_s >= MEASURED_S:
             self.measure([account])
 
     def measure(self, accounts: list[Account]) -> None:
-        """Measure these accounts, and enforce the budgets of their databases."""
+        """Measure the memory and temporary files of these sandboxes. If one of their databases is
+        over a budget, kill its largest sandboxes."""
         for account in accounts:
             if account.problem is None:
                 memory, account.files = account.process.usage()
                 account.memory = max(0, memory - account.cache)
                 account.unmeasured_s = 0.0
         for tenant in {account.tenant for account in accounts}:
-            own = [account for account in self.accounts if account.tenant == tenant]
+            of_database = [account for account in self.accounts if account.tenant == tenant]
             # A statement that has nearly all of the memory runs on to its own limit. Its error then
             # says that it is too large, and not that it may be repeated.
-            sizes = [account.memory for account in own]
+            sizes = [account.memory for account in of_database]
             if sum(sizes) - max(sizes, default=0) > self._limits.memory_bytes * _BESIDE_ONE:
-                self._enforce(own, "memory", self._limits.memory_bytes)
+                self._enforce(of_database, "memory", self._limits.memory_bytes)
             if self._limits.scratch_bytes:
-                self._enforce(own, "files", self._limits.scratch_bytes)
+                self._enforce(of_database, "files", self._limits.scratch_bytes)
             # Idle sessions keep their files for minutes. They may have only half of the spare disk,
             # because a node that is short of space deletes the history of other databases.
-            if idle := [account for account in own if account.files and account.began is None]:
+            if idle := [
+                account for account in of_database if account.files and account.began is None
+            ]:
                 with suppress(OSError):
                     free = shutil.disk_usage(self._limits.scratch).free
                     self._enforce(idle, "files", max(0, free - self._limits.keep_free))
 
     def _enforce(self, accounts: list[Account], figure: str, budget: int) -> None:
-        """End the largest accounts until their sum of ``figure`` is within ``budget`` bytes."""
+        """Kill the largest of these sandboxes until the rest together use at most ``budget`` bytes.
+        ``figure`` is the attribute of :class:`Account` to compare: ``memory`` or ``files``."""
         what = "memory" if figure == "memory" else "temporary files"
         while sum(getattr(account, figure) for account in accounts) > budget:
             largest = max(accounts, key=lambda account: getattr(account, figure))
@@ -212,8 +237,8 @@ class Budgets:
 
 
 def unwanted(calls: Sequence[Call]) -> ApiError | None:
-    """Return the error of the last call if all have been cancelled or have lost their credentials,
-    and otherwise None."""
+    """Return None if a client still waits for any of these calls. If all were cancelled or have
+    lost their credentials, return the error of the last call."""
     problem = None
     for call in calls:
         try:
@@ -226,4 +251,6 @@ def unwanted(calls: Sequence[Call]) -> ApiError | None:
 
 
 def _holders(account: Account) -> tuple[str, Tenant, Account]:
+    """Return the keys to which a sandbox's CPU turn is charged: its application, its database and
+    itself."""
     return account.tenant[0], account.tenant, account

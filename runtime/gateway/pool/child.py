@@ -18,21 +18,21 @@ from attrs import define
 from runtime.common.confinement.framing import LENGTH, READY, STARTS_S, framed
 from runtime.common.confinement.spawning import BUFFER, spawn
 
-_ITS_FAULT: Final = frozenset(
+_CRASH_CODES: Final = frozenset(
     {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}
 )
-"""The exit codes which show that the message itself has ended the process. The code 1 stands for an
-exception, such as a MemoryError."""
-_LEAVES_S: Final = 1.0
+"""The exit codes which show that a sandbox has crashed on its input or run out of CPU time, and was
+not killed from outside. The code 1 stands for an exception, such as a MemoryError."""
+_EXIT_S: Final = 1.0
 """How long a process may take to exit after closing its socket."""
 
 
 class Ended(Exception):
-    """The process exited or timed out before it responded."""
+    """The sandbox process exited, timed out or sent an invalid message, instead of responding."""
 
 
 class Channel(asyncio.Protocol):
-    """The socket to a process, with one request at a time."""
+    """The worker's end of the socket to a sandbox process. It carries one request at a time."""
 
     _transport: asyncio.Transport
 
@@ -45,11 +45,12 @@ class Channel(asyncio.Protocol):
 
     @classmethod
     async def over(cls, ours: socket.socket) -> Channel:
-        """Use this socket, which belongs to the channel from now on."""
+        """Return a channel over the socket ``ours``. The channel owns the socket from now on."""
         return (await asyncio.get_running_loop().create_connection(cls, sock=ours))[1]
 
     def send(self, message: bytes) -> None:
-        """Send a message, and wait for nothing."""
+        """Queue a message for the sandbox, without waiting. It is dropped if the socket is
+        closing."""
         if not self._transport.is_closing():
             self._transport.writelines(framed(message))
 
@@ -95,7 +96,8 @@ class Channel(asyncio.Protocol):
         self._input += data
         if self._arrival is not None and not self._arrival.done():
             self._arrival.set_result(None)
-        elif len(self._input) > BUFFER and not self._paused:  # nobody has asked for these bytes
+        # Nobody waits for these bytes, so stop reading to bound the buffer.
+        elif len(self._input) > BUFFER and not self._paused:
             self._paused = True
             self._transport.pause_reading()
 
@@ -127,13 +129,14 @@ class Child:
                 await channel.answer(len(READY), STARTS_S)
                 undo.pop_all()
                 return cls(process, channel, ours)
-        raise OSError(0, f"it ended before it was ready ({process.returncode})")
+        raise OSError(0, f"the sandbox ended before it was ready ({process.returncode})")
 
     async def broke(self) -> bool:
-        """Return whether the last message itself has ended the process, rather than something from
-        outside. Call this after :class:`Ended`."""
+        """Return True if the process has crashed or exceeded its limits while it handled its input,
+        and False if it was killed from outside or still runs. Call this after :class:`Ended` was
+        raised."""
         with contextlib.suppress(subprocess.TimeoutExpired):
-            return await asyncio.to_thread(self.process.wait, _LEAVES_S) in _ITS_FAULT
+            return await asyncio.to_thread(self.process.wait, _EXIT_S) in _CRASH_CODES
         return False
 
     async def end(self) -> None:

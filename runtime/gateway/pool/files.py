@@ -26,16 +26,18 @@ _ROOM: Final = 3
 """An export needs this many times the database's size in free space, because it writes two copies
 and must not fill the disk with them."""
 _SQL_GROWTH: Final = 32
-"""A dump may have this many times the database's size, and a quarter of the free space. Each of its
-rows repeats the table's name, so without a limit a small database could fill the disk."""
+"""A SQL dump may be at most this many times as large as its database, and may take at most a
+quarter of the free space. Each row of a dump repeats the table's name, so without a limit a small
+database could fill the disk."""
 _DETAIL: Final = 65536
 """The largest error message that a process may send, in bytes."""
 
 
 async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Findings:
-    """Build an outer file from the upload in ``place``, a directory of
-    :mod:`runtime.common.machine.uploads`. For the arguments and the result, see
-    :func:`runtime.sandbox.files.import_build.copy`. Raises :class:`ApiError` and OSError."""
+    """Validate the upload in the directory ``place`` (:mod:`runtime.common.machine.uploads`), and
+    convert it to rqlited's database file, which stores the tenant's pages as rows. For the
+    arguments and the result, see :func:`runtime.sandbox.files.import_build.copy`. Raises
+    :class:`ApiError` and OSError."""
     arguments = (str(place), str(max(1, max_bytes)))
     copies = (place / INNER).parent
     copies.mkdir(mode=0o700)
@@ -46,13 +48,15 @@ async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool)
         await asyncio.to_thread(shutil.rmtree, copies, ignore_errors=True)
     try:
         return msgspec.json.decode(findings, type=Findings)
-    except (msgspec.DecodeError, UnicodeError):  # The file may have taken over the process.
-        raise ApiError("invalid-file", "its check has given no valid result") from None
+    # A hostile file may have gained control of the sandbox, and sent anything.
+    except (msgspec.DecodeError, UnicodeError):
+        raise ApiError("invalid-file", "the file's check has given no valid result") from None
 
 
 async def _import_step(module: str, *arguments: str) -> bytes:
-    """Run one process until it has ended. Returns the JSON of its findings, which is empty if it
-    sends none. Raises :class:`ApiError`."""
+    """Run ``module`` in a sandbox as one step of an import, and wait until it ends. Returns the
+    JSON of what it has found out about the file, or empty bytes if it reports nothing. Raises
+    :class:`ApiError`."""
     try:
         child = await Child.start(module, *arguments)
     except OSError as error:
@@ -62,7 +66,7 @@ async def _import_step(module: str, *arguments: str) -> bytes:
     except Ended:
         if not await child.broke():
             raise ApiError("busy", "the process that checks the file was killed: retry") from None
-        detail = "it cannot be checked within the limits of CPU time and memory"
+        detail = "the file cannot be checked within the limits of CPU time and memory"
         raise ApiError("invalid-file", detail) from None
     finally:
         await child.end()
@@ -76,8 +80,8 @@ async def _import_step(module: str, *arguments: str) -> bytes:
 
 async def exported(paths: Sequence[str], *, as_sql: bool = False) -> BinaryIO:
     """Export the newest state of a database, and return it as an open file without a name.
-    ``paths`` has the database's file and, if rqlited has it open, its log and the log's index.
-    Raises :class:`ApiError`, whose type is ``storage-failed`` if the replica is damaged."""
+    ``paths`` has the database's file and, if rqlited has it open, its write-ahead log and WAL
+    index. Raises :class:`ApiError`, whose type is ``storage-failed`` if the replica is damaged."""
     database = Path(paths[0])
     temporary = database.parents[1] / TEMPORARY
     try:

@@ -27,24 +27,26 @@ from runtime.common.machine import processes
 from runtime.gateway.pool.child import Channel, Child, Ended
 
 IDLE_S: Final = 30.0
-"""How long a process waits for more work."""
+"""How long an idle sandbox process is kept for further work before it is killed."""
 SPARES: Final = 4
-"""How many processes wait for their first database."""
+"""How many sandbox processes are forked in advance, before any database needs them."""
 SURPLUS: Final = 32
-"""How many used processes wait for more work, besides one for each awake database."""
+"""The maximum number of idle sandbox processes that are kept for reuse, in addition to one for each
+awake database."""
 _PID_BYTES: Final = 16
 _REFILL_S: Final = 0.02
-"""A spare is replaced this much later, so that the fork does not delay the request that took it."""
+"""How long after a spare process was taken its replacement is forked. The delay keeps the fork from
+slowing down the request that took the spare."""
 
 
 @define(eq=False)
 class _ForkServer(Child):
-    """Its end is also that of all its children."""
+    """The process from which sandboxes are forked. When it exits, all its sandboxes end too."""
 
     _numbers: count[int] = field(factory=count, init=False)
 
     async def make(self) -> Confined:
-        """A new process. Raises OSError."""
+        """Fork a new sandbox process, and wait until it is ready. Raises OSError."""
         ours, theirs = pair()
         ours.setblocking(False)
         number = next(self._numbers) % 2**32
@@ -66,7 +68,7 @@ class _ForkServer(Child):
             if channel is not None:
                 channel.close()
             if isinstance(error, Ended):
-                raise OSError(0, "it ended before it was ready") from None
+                raise OSError(0, "the sandbox ended before it was ready") from None
             raise
         return Confined(self, number, files, channel, pid, processes.anonymous_bytes(pid))
 
@@ -79,7 +81,8 @@ class _ForkServer(Child):
 
 @define(eq=False)
 class Confined:
-    """A forked process."""
+    """A sandbox process that the fork server has forked. ``number`` identifies it to that
+    server."""
 
     server: _ForkServer
     number: int
@@ -88,32 +91,35 @@ class Confined:
     channel: Channel
     pid: int
     inherited_bytes: int
-    """The memory that it had from the fork server."""
+    """The bytes of memory that the process had right after its fork. They do not count as its own
+    use."""
     stopped: bool = False
     source: str = ""
-    """The name of the only source whose files this process may ever get. It is empty for a
-    spare."""
+    """The :attr:`Source.name` of the only database files that this process may ever get. It is
+    empty while the process is a spare that has served no database."""
     idle_timer: asyncio.TimerHandle | None = None
     """The timer that ends the process if no more work comes."""
     _extra_bytes: int = field(default=0, init=False)
-    """By how much :meth:`allow_extra` has raised its memory limit."""
+    """The bytes by which :meth:`allow_extra` has raised the process's memory limit."""
     _giving: threading.Lock = field(factory=threading.Lock, init=False)
     """Keeps the socket from being closed during :meth:`give`. Otherwise its descriptor could be
     reused for another sandbox, which would then get the files."""
 
     def give(self, files: Sequence[int]) -> None:
-        """Give it these open files. Any thread may call this. Raises OSError."""
+        """Send these file descriptors to the sandbox process. Any thread may call this. Raises
+        OSError."""
         with self._giving:
             socket.send_fds(self.files, [b"f"], files)
 
     def usage(self) -> tuple[int, int]:
-        """Return the bytes of memory that it has taken, and those of its temporary files."""
+        """Return the bytes of memory that the process has allocated since its fork, and the total
+        size of its temporary files in bytes."""
         memory = processes.anonymous_bytes(self.pid) - self.inherited_bytes
         return max(0, memory), processes.written_file_bytes(self.pid)
 
     def allow_extra(self, size: int) -> None:
-        """Let it take ``size`` bytes beyond its original memory limit, as far as its allowance
-        permits. The limit is never lowered again, because it applies to addresses, which a process
+        """Raise the process's memory limit to ``size`` bytes above the original one, but not above
+        its hard limit. It is never lowered again, because it limits address space, which a process
         keeps when it gives memory back. Raises OSError."""
         if size > self._extra_bytes:
             soft, hard = resource.prlimit(self.pid, resource.RLIMIT_AS)
@@ -122,7 +128,7 @@ class Confined:
             self._extra_bytes = size
 
     def stop(self) -> None:
-        """Take the CPU from it until :meth:`resume`."""
+        """Stop the process with SIGSTOP, until :meth:`resume` is called."""
         if not self.stopped:
             self.stopped = True
             self.server.signal(self.number, signal.SIGSTOP)
@@ -133,7 +139,8 @@ class Confined:
             self.server.signal(self.number, signal.SIGCONT)
 
     def kill(self) -> None:
-        """End it, whatever it is doing, without waiting. A second call does nothing."""
+        """Kill the process and close its sockets, without waiting for it to exit. A second call
+        does nothing."""
         self.stopped = False
         self.server.signal(self.number, signal.SIGKILL)
         with self._giving:
@@ -143,7 +150,8 @@ class Confined:
 
 @define(eq=False)
 class Processes:
-    """The processes of one worker. ``module`` is what they run, with these ``arguments``."""
+    """One worker's pool of spare and idle sandbox processes. Each runs the Python module ``module``
+    with these ``arguments``."""
 
     module: str
     arguments: tuple[str, ...]
@@ -153,18 +161,19 @@ class Processes:
     _idle: dict[str, list[Confined]] = field(factory=dict[str, list[Confined]], init=False)
     """The idle processes of each source. The most recently used process is last."""
     _surplus: dict[Confined, None] = field(factory=dict[Confined, None], init=False)
-    """The idle processes that count towards :data:`SURPLUS`, in the same order."""
+    """The idle processes that count towards :data:`SURPLUS`. The least recently used one is first,
+    and is killed first."""
 
     async def take(self, source: str, *, fresh: bool = False) -> Confined:
-        """Return a process that has served only this source, or no source yet. The caller passes it
-        to :meth:`keep`, or kills it. With ``fresh`` a new process is forked, since the waiting ones
-        may be about to end with their fork server. Raises OSError."""
-        process = None if fresh else self._waiting(source)
+        """Return a process that has served only the database files named ``source``, or none yet.
+        The caller must pass it to :meth:`keep`, or kill it. With ``fresh`` a new process is forked,
+        since the idle ones may be about to end with their fork server. Raises OSError."""
+        process = None if fresh else self._take_idle_or_spare(source)
         process = process or await self._made()
         process.source = source
         return process
 
-    def _waiting(self, source: str) -> Confined | None:
+    def _take_idle_or_spare(self, source: str) -> Confined | None:
         while source in self._idle or self._spares:
             if source in self._idle:
                 self._remove(process := self._idle[source][-1])
@@ -212,7 +221,7 @@ class Processes:
 
     async def _fork_spares(self) -> None:
         await asyncio.sleep(_REFILL_S)
-        with contextlib.suppress(OSError):  # the first request that needs a process tries again
+        with contextlib.suppress(OSError):  # The next request that needs a process tries again.
             while len(self._spares) < SPARES:
                 self._spares.append(await self._made())
 
@@ -223,7 +232,8 @@ class Processes:
         return self._server
 
     async def _made(self, again: bool = True) -> Confined:
-        """A new process. Raises OSError."""
+        """Fork a new sandbox process. If that fails and ``again`` is set, try once more with a new
+        fork server. Raises OSError."""
         server = self._started()
         try:
             return await (await asyncio.shield(server)).make()

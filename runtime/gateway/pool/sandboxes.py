@@ -1,9 +1,10 @@
 """The pool of sandboxes: the processes in which a worker runs SQL.
 
-A sandbox serves one :class:`Source` in its life, so a tenant who takes it over never sees another
-database. It runs one group of requests or one session at a time. A statement that crashes it or
-never ends is found by running the requests of its group alone. The number of busy sandboxes is
-bounded and shared fairly. :mod:`runtime.gateway.pool.budgets` limits what they take.
+A sandbox serves one :class:`Source` in its life, so a tenant who gains control of the process never
+sees another database. It runs one group of requests or one session at a time. A statement that
+crashes it or never ends is found by running the requests of its group alone. The number of busy
+sandboxes is bounded and shared fairly. :mod:`runtime.gateway.pool.budgets` limits their CPU time,
+memory and temporary files.
 """
 
 from __future__ import annotations
@@ -30,54 +31,59 @@ from runtime.gateway.pool.processes import Processes
 from runtime.gateway.pool.stages import Stages
 
 GROUPS: Final = 32
-"""How many sandboxes of a worker run groups of quick reads."""
+"""The maximum number of a worker's sandboxes that run groups of quick reads at a time."""
 WRITERS: Final = 64
-"""How many run writes without a session. A database has at most one of them."""
+"""The maximum number of a worker's sandboxes that run writes outside a session. A database uses at
+most one of them at a time."""
 READS: Final = 128
-"""How many run other reads without a session. Each kind has its own pool, so that slow reads keep
-neither quick reads nor writes waiting."""
+"""The maximum number of a worker's sandboxes that run a single read outside a session. This pool is
+separate, so that slow reads keep neither groups of quick reads nor writes waiting."""
 READS_OF_DATABASE: Final = 16
-"""More of a database's reads would only wait for the CPU, unless the machine has more cores."""
+"""The maximum number of sandboxes that run single reads of one database, unless the machine has
+more cores than this. Further reads would only wait for the CPU."""
 SESSIONS: Final = 256
 """How many sandboxes of a worker may belong to sessions."""
 _GRACE_S: Final = 0.5
-"""SQLite notices a deadline only between two instructions. After this time its process is
-killed."""
+"""How long after a job's deadline its sandbox is killed. SQLite should stop by itself, but it
+checks the deadline only between two instructions of its virtual machine."""
 _MARGIN_S: Final = 0.02
-"""A statement is interrupted this long before its call's deadline, so that its error has a
-cause."""
+"""A statement is interrupted this long before its call's deadline, so that the client gets the
+statement's own error instead of a general timeout."""
 _DENIAL_S: Final = 0.001
-"""A request for a larger cache is denied after this long, so that a hostile sandbox cannot keep its
-worker busy with such requests."""
+"""The worker waits this long before it denies a sandbox a larger page cache, so that a hostile
+sandbox cannot keep the worker busy with such requests."""
 _PROCESS: Final = "runtime.sandbox.sql_sandbox"
 
 
 @define(eq=False)
 class Source:
-    """The files of a database. ``name`` is the same as long as they are, and no other database
-    ever has it."""
+    """The files from which a sandbox reads a database. ``name`` identifies these files: it changes
+    when they are replaced, and no other database ever has the same name."""
 
     name: str
     paths: tuple[str, ...]
     cached: bool = True
-    """A sandbox may keep them open for the next request."""
+    """Whether a sandbox may keep the files open for the next request."""
     is_replaced: bool = False
-    """The paths may name other files by now. An rqlited that starts puts its last snapshot there,
-    which lacks acknowledged writes."""
+    """Whether ``paths`` may name other files by now, so that they must not be opened. When rqlited
+    restarts, it first puts its last snapshot there, which lacks acknowledged writes."""
 
     @classmethod
     def running(cls, file: str, run: int) -> Source:
-        """Return the source for the database at this path, which this run of rqlited has open."""
+        """Return the source for an awake database: its ``file``, write-ahead log and WAL index.
+        ``run`` distinguishes the current rqlited process from earlier ones."""
         return cls(f"{file} {run}", (file, f"{file}-wal", f"{file}-shm"))
 
     @classmethod
     def empty(cls, app: str, name: str) -> Source:
-        """Return the source that stands in for a database that does not exist."""
+        """Return a source without files, which a sandbox reads as an empty database. It is used for
+        a database that does not exist."""
         return cls(f"empty {app}/{name}", (), cached=False)
 
 
 def restarted() -> Retry:
-    """Return the error for a job whose source was replaced."""
+    """Return the error for a job whose database files were replaced, because rqlited has
+    restarted."""
     return Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
 
 
@@ -95,17 +101,18 @@ class Crashed(Exception):
 
 @define(eq=False)
 class Sandbox:
-    """One process, as long as a request or a session has it."""
+    """A sandbox process while it is assigned to a request or a session."""
 
     account: Account
     budgets: Budgets
     pool: Shares
-    """The pool of which it is a unit."""
+    """The pool of sandboxes against whose limit this one counts."""
     limit: int
     """The largest reply, in bytes."""
     source: Source
     reusable: bool = True
-    """This is False while a reply is outstanding, and after the process has taken much memory."""
+    """Whether the process may be kept for another job. It may not while a reply is outstanding, or
+    after it has taken much memory."""
 
     async def run(
         self,
@@ -115,10 +122,12 @@ class Sandbox:
         stages: Stages | None = None,
         past: Sequence[str] = (),
     ) -> Reply:
-        """Its reply, shortly after this loop time at the latest. A long job is ended when all of
-        ``calls`` were cancelled. The holder of the write lock gives
-        ``stages``, which gets those of the reply's change set. SQLite's work is over by then, so
-        each stage is progress for a job with one request. ``past`` has the paths of the files for
+        """Run a job in this sandbox, and return its reply. The sandbox is killed shortly after the
+        loop time ``deadline``, and during a long job also when all of ``calls`` were cancelled.
+
+        The holder of the write lock passes ``stages``, which receives the parts of a large change
+        set. SQLite's work is over by then, so in a job with one request each part restarts the
+        timeout of extendable calls. ``past`` has the paths of the files for
         :attr:`SandboxJob.past`.
 
         Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened or were replaced,
@@ -143,7 +152,7 @@ class Sandbox:
                     paths = self.source.paths if reply.status == "files" else past
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):
-                        await loop.run_in_executor(None, self._give, paths)
+                        await loop.run_in_executor(None, self._send_files, paths)
                     if self.source.is_replaced:
                         raise restarted()
                 elif reply.status == "cache":
@@ -167,7 +176,9 @@ class Sandbox:
         except (Ended, msgspec.MsgspecError, TimeoutError):
             raise account.problem or Crashed(late=loop.time() >= deadline) from None
         except OSError as error:
-            unreadable = ApiError("unavailable", f"its files cannot be read: {error.strerror}")
+            unreadable = ApiError(
+                "unavailable", f"the database's files cannot be read: {error.strerror}"
+            )
             raise account.problem or Retry(unreadable) from None
         finally:
             account.calls = ()
@@ -178,13 +189,14 @@ class Sandbox:
             self.budgets.release_cache(account)
         if job.session:
             self.budgets.replied(account, reply.cpu_s)
-            # A commit goes ahead even so, because its changes have left the process.
+            # A commit goes ahead even if the sandbox was just killed for exceeding a budget,
+            # because the worker has its changes already.
             if account.problem is not None and reply.changes is None:
                 raise account.problem
         self.reusable = not reply.grown
         return reply
 
-    def _give(self, paths: Sequence[str]) -> None:
+    def _send_files(self, paths: Sequence[str]) -> None:
         with ExitStack() as opened:
             files: list[int] = []
             for path in paths:
@@ -194,20 +206,23 @@ class Sandbox:
 
 
 def restrict(request: Request, call: Call) -> None:
-    """Give a request the time and the scope of its caller, right before it goes to a sandbox. This
-    cannot be forgotten, because a request has no time to run without it."""
+    """Copy the call's remaining time and its caller's permissions into the request. Call this right
+    before the request goes to a sandbox. A request for which it was forgotten has zero seconds, so
+    it cannot run unrestricted."""
     request.seconds = seconds_until(call.deadline)
     request.read_only = not call.caller.may("write")
     request.row_limit = call.caller.row_limit
 
 
 def seconds_until(deadline: float) -> float:
-    """Return how many seconds a statement may take. ``deadline`` is the call's, in loop time."""
+    """Return how many seconds a statement may run if its call ends at the loop time ``deadline``.
+    This is slightly less than the time that is left."""
     return deadline - clock.monotonic() - _MARGIN_S
 
 
 class Sandboxes:
-    """All sandboxes of a worker. ``pool`` makes the pool of their processes."""
+    """All sandboxes of a worker. ``report`` is called when a database reaches its share of a
+    resource. ``pool`` is the class that starts and keeps the processes, which tests replace."""
 
     def __init__(self, limits: Limits, report: Report, pool: type[Processes] = Processes) -> None:
         self._processes = pool(_PROCESS, (msgspec.json.encode(limits).decode(),))
@@ -237,18 +252,18 @@ class Sandboxes:
         """Run requests without a session, as :meth:`Sandbox.run` does. If this is cancelled, their
         process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
         pool = self._groups if job.quick else self._reads if job.lock is None else self._writers
-        for last in (False, True):
+        for is_retry in (False, True):
             await pool.wait(tenant, deadline)
             if pool is self._reads and (problem := unwanted(calls)) is not None:
                 pool.release(tenant)
                 raise problem
-            sandbox = await self._start(pool, tenant, source, fresh=last)
+            sandbox = await self._start(pool, tenant, source, fresh=is_retry)
             self._running.add(sandbox)
             try:
                 return await sandbox.run(job, calls, deadline, stages)
             # Retry once in a fresh process, because something else may have killed this one.
             except Crashed as crashed:
-                if last or crashed.late or job.quick or len(job.requests) > 1:
+                if is_retry or crashed.late or job.quick or len(job.requests) > 1:
                     raise
             finally:
                 self._running.remove(sandbox)
@@ -256,8 +271,9 @@ class Sandboxes:
         raise AssertionError
 
     async def read(self, call: Call, request: Request, source: Source, batches: int = 0) -> Reply:
-        """Run one read alone in a process. For ``batches``, see :class:`SandboxJob`. Raises
-        :class:`Retry` and :class:`ApiError`."""
+        """Run one read in a sandbox of its own, and return the reply. Its status is ``behind`` if
+        the files have fewer than ``batches`` committed batches. Raises :class:`Retry` and
+        :class:`ApiError`."""
         restrict(request, call)
         job = SandboxJob(source.name, [request], None, batches)
         try:
@@ -266,7 +282,8 @@ class Sandboxes:
             raise crashed.problem(call) from None
 
     def reads_long(self, file: str) -> bool:
-        """Whether a request without a session has been running for a while on this database."""
+        """Return whether a long statement outside a session is running on the database with the
+        path ``file``."""
         long = self._budgets.long()
         return any(
             file in sandbox.source.paths and sandbox.account in long for sandbox in self._running
@@ -312,8 +329,9 @@ class Sandboxes:
         sandbox.pool.release(account.tenant)
 
     def forget(self, source: Source) -> None:
-        """Have all sandboxes close these files, and open them no more. Deleted ones would keep
-        their space on the disk."""
+        """Mark the files of ``source`` as replaced, so that no sandbox opens them again, and end
+        the idle sandboxes that have them open. A deleted file keeps its disk space while it is
+        open."""
         source.cached = False
         source.is_replaced = True
         self._processes.forget(source.name)

@@ -1,7 +1,8 @@
 """Keeps the edits of a large transaction in a temporary file, until they go to the replicas.
 
-The sandbox sends all its stages before the first is replicated. So the transaction's growth is
-known in time, and the outer file does not change while the sandbox compares pages with it.
+Such a transaction is replicated in parts, called *stages*. The sandbox sends the worker all stages
+before the first is replicated. So quotas can be checked before anything is replicated, and
+rqlited's file does not change while the sandbox compares pages with it.
 """
 
 from __future__ import annotations
@@ -18,24 +19,26 @@ from runtime.common.requests.problems import ApiError
 from runtime.gateway.pool.storage import Storage
 
 _DELETE_PART: Final = 16
-"""``keep_free`` is twice the disk reserve, so this part of it is an eighth of the reserve. A delete
-may change that much in the reserve, and has to leave as much
+"""The divisor of ``keep_free`` (twice the disk reserve) that gives an eighth of the reserve. A
+delete may use the reserve if it changes at most that many bytes, and leaves at least that many free
 (:mod:`runtime.common.machine.reserve`)."""
 _GROWTH_PART: Final = 4
-"""A delete that takes pages has to leave half of the reserve. Otherwise one tenant's triggers could
-fill the room that the others need for their deletes."""
+"""The divisor of ``keep_free`` that gives half of the disk reserve. A delete that makes its
+database grow has to leave that much free. Otherwise one tenant's triggers could fill the room that
+the others need for their deletes."""
 
 
 class Stages:
-    """The stages that the holder of one write lock has sent. Its coroutines raise
-    :class:`ApiError`."""
+    """A temporary file with the parts (stages) of one large transaction, which a sandbox has
+    produced and the writer has yet to replicate. The coroutines raise :class:`ApiError`."""
 
     def __init__(self, limits: Limits, storage: Storage) -> None:
         self._limits = limits
         self._storage = storage
         self._file: IO[bytes] | None = None
         self._offsets = [0]
-        """Where each stage begins, and then the end of the last."""
+        """The byte offset of each stage in the file, followed by the offset of the last stage's
+        end."""
 
     def __len__(self) -> int:
         return len(self._offsets) - 1
@@ -60,12 +63,12 @@ class Stages:
         begin, end = self._offsets[index : index + 2]
         assert file is not None
 
-        def read() -> bytes:
+        def read_from_file() -> bytes:
             file.seek(begin)
             return file.read(end - begin)
 
         try:
-            return await asyncio.to_thread(read)
+            return await asyncio.to_thread(read_from_file)
         except OSError as error:
             detail = f"the transaction cannot be read back: {error.strerror}"
             raise ApiError("storage-low", detail) from None
@@ -73,10 +76,12 @@ class Stages:
     async def check_room(
         self, pages: int, in_use: int = 0, *, deletes: bool = False, grows: bool = False
     ) -> None:
-        """Check that the disk has room to write or free so many pages. Each takes a frame of
-        rqlited's write-ahead log however small its edit is, and a committed batch cannot wait.
-        The database has ``in_use`` pages afterwards. ``deletes`` says that the batch may use the
-        disk reserve, and ``grows`` that it takes pages."""
+        """Raise :class:`ApiError` (``storage-low``) unless the disk has room for a batch that
+        writes or frees ``pages`` pages. Each page takes a frame of rqlited's write-ahead log
+        however small its edit is, and a batch must be applied once it has committed.
+
+        ``in_use`` is the number of pages that the database has afterwards. ``deletes`` says that
+        the batch may use the disk reserve, and ``grows`` that it makes the database larger."""
         directory = self._limits.scratch
         needed = pages * PAGE
         if not directory or (needed <= STEP and self._storage.takes_writes):
@@ -102,5 +107,5 @@ class Stages:
 
     def clear(self) -> None:
         file, self._file, self._offsets = self._file, None, [0]
-        if file is not None:  # to free gigabytes takes the kernel a while
+        if file is not None:  # Close in a thread, because freeing gigabytes takes a while.
             asyncio.get_running_loop().run_in_executor(None, file.close)

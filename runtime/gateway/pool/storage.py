@@ -1,7 +1,8 @@
 """Enforces storage quotas before a write enters Raft.
 
 If SQLite rejected the write instead, that could happen on one member alone, and the replicas would
-diverge (P37). The node measures sizes and sends its workers what is full, so the check is free.
+diverge (P37). The node measures sizes and notifies its workers which databases and applications are
+at their limits, so the check needs no I/O.
 """
 
 from __future__ import annotations
@@ -25,23 +26,29 @@ _WHAT_TO_DO: Final = {
 
 @define
 class Storage:
-    """What the node of this worker has room for."""
+    """The state of the disk and of the storage quotas, as the node has last reported it to this
+    worker."""
 
     takes_writes: bool = True
-    """False when the disk is nearly full."""
+    """Whether this node's disk has room for ordinary writes. It is False when the disk is nearly
+    full."""
     short_of_disk: frozenset[str] = frozenset()
-    """The incarnations that have no quorum without a member whose disk is nearly full."""
+    """The incarnations of the databases whose quorum depends on a member with a nearly full disk.
+    They accept only deletes."""
     full: Full = field(factory=Full)
     limits: AppLimits = field(factory=AppLimits)
     max_sizes: dict[str, int] = field(factory=dict[str, int])
-    """The own limits of awake databases, by incarnation, in bytes."""
+    """The size limit in bytes of each awake database that has an individual limit, by
+    incarnation."""
 
     def is_full(self, app: str) -> bool:
-        """Whether the databases of this application hold as much as they may."""
+        """Return whether the application has reached its storage quota."""
         return app in self.full.applications
 
     def check_new(self, call: Call) -> None:
-        """Raise :class:`ApiError` if a limit is the reason why this call created no database."""
+        """Explain why a call that should have created its database found none: raise
+        :class:`ApiError` (``quota-reached``) if the application's storage quota or its limit on the
+        number of databases is the cause."""
         self.check_quota(call.app)
         if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
             detail = (
@@ -56,7 +63,8 @@ class Storage:
             raise ApiError(failure.type, failure.detail)
 
     def disk_failure(self, incarnation: str) -> Failure | None:
-        """Return the error for a write that does not delete, or None if the disks have room."""
+        """Return a ``storage-low`` error if this node's disk, or a disk that the database's quorum
+        needs, is nearly full. Otherwise return None. The caller exempts deletes from this error."""
         if self.takes_writes and incarnation not in self.short_of_disk:
             return None
         return Failure(
@@ -75,8 +83,9 @@ class Storage:
         return None
 
     def over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
-        """Return the reason why a write may not add this much to the database, or None if it may.
-        ``growth`` is one of the levels from :data:`NOTHING` to :data:`ANYTHING`."""
+        """Return a ``quota-reached`` error if the quota of the database or of its application
+        forbids a write, and otherwise None. ``growth`` is what the write adds, as :func:`growth_of`
+        returns it."""
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > min(of_database, of_application):
@@ -98,8 +107,9 @@ def only_deletes(changes: ChangeSet | None, effects: Sequence[Effect | None]) ->
       deletion by adding to itself, and a trigger may insert.
     - It takes no page, and each of its requests leaves some table with fewer rows.
 
-    At a quota it is enough to take no page. But every write grows the logs, so an application's
-    ordinary updates would use up the reserve before an operator could delete anything."""
+    At a quota, any write that takes no page is accepted. The rule for the reserve is stricter,
+    because every write grows the logs, so an application's ordinary updates would use up the
+    reserve before an operator could delete anything."""
     if changes is None or changes.growth < 0 or changes.by_deletes:
         return True
     return changes.growth == 0 and all(
@@ -109,8 +119,9 @@ def only_deletes(changes: ChangeSet | None, effects: Sequence[Effect | None]) ->
 
 
 def growth_of(changes: ChangeSet | None, *, keyed: bool) -> int:
-    """Return the level of growth that a batch causes. ``keyed`` says whether the batch stores a new
-    idempotency key."""
+    """Return what a batch adds to its database: :data:`ANYTHING` if it takes more pages,
+    :data:`KEYED` if it stores a new idempotency key (``keyed``) and frees no page, and otherwise
+    :data:`NOTHING`."""
     pages = 0 if changes is None else changes.growth
     if pages > 0:
         return ANYTHING

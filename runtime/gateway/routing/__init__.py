@@ -1,7 +1,8 @@
 """Takes a call to the node and the worker that can serve it.
 
 Start with ``executor``, which is the path of every statement, and go on with ``router``, which
-finds the Raft leader and retries. There, :mod:`runtime.gateway.database` runs the call.
+finds the Raft leader and retries. On the leader's node, :mod:`runtime.gateway.database` runs the
+call.
 
 - ``queues`` holds the queries that wait for a wake. ``sealed`` reads hibernating databases.
 - ``limiter`` bounds the number of databases that are written, or read while they hibernate.
@@ -9,6 +10,7 @@ finds the Raft leader and retries. There, :mod:`runtime.gateway.database` runs t
 - ``forwarding`` sends calls to other nodes, whose addresses ``routes`` caches. ``siblings`` sends
   them to other workers of this node. Both use a ``link``, for the messages of
   :mod:`runtime.common.sql.work`.
-- ``schema_gate`` migrates a database that is behind its set, before a statement runs.
+- ``schema_gate`` migrates a database that lacks a migration of its migration set, before a
+  statement runs.
 - ``stalls`` detects a frozen rqlited, and ``suspicion`` reports a leader that seems to be lost.
 """

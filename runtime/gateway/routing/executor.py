@@ -39,7 +39,8 @@ _IF_LARGE: Final = (
     "; if it changes much data, run it in a session (/v1/database/session), where replication does "
     "not count towards the timeout, or as a migration (`torpor migrate push`)"
 )
-"""The advice for a write whose fixed deadline has passed (R37)."""
+"""The advice that is appended to the timeout error of a write whose deadline cannot be extended
+(R37)."""
 
 
 @frozen
@@ -54,15 +55,18 @@ class Executor:
     sessions: Sessions
     schema_gate: SchemaGate
     record: Callable[[Call, str, list[Statement], float, str], None]
-    """See :meth:`runtime.gateway.api.metrics.RequestMetrics.record`."""
+    """Adds a finished request to the statistics. It takes the call, the database's name, the
+    statements, the duration in seconds, and the error type or an empty string."""
     from_history: Callable[[Call, str], Awaitable[Source]]
-    """See :meth:`runtime.gateway.api.past.Past.present`."""
+    """Takes a call and a database's name, and returns a file with the database's newest state,
+    built from its history (:meth:`runtime.gateway.api.past.Past.present`)."""
 
     async def execute(self, call: Call, request: Request, files: Source | None = None) -> Outcome:
-        """Run a client's request, on whichever node has its database. The name of that must have
-        been checked. An error of a statement is in the outcome, and is not raised.
+        """Run a client's request, on whichever node has its database. The caller must have
+        validated the database's name. An error of a statement is in the outcome, and is not raised.
 
-        ``files``: read these instead, which are no replica but, for example, a past state."""
+        If ``files`` is given, the request reads those files instead of a replica. They may hold a
+        past state of the database, for example."""
         began = clock.monotonic()
         error = "internal-error"
         try:
@@ -76,11 +80,12 @@ class Executor:
             else:
                 outcome = await self._dispatch(call, request)
             if request.step is None and (request.dry_run or not writes(request.statements)):
-                # The read may have waited, and seen what was written after a revocation.
+                # Check the credential again. The read may have waited, and seen rows that were
+                # written after the credential was revoked.
                 call.caller.check()
             error = "" if outcome.error is None else outcome.error.type
             return outcome
-        except Retry as retry:  # the files cannot be opened
+        except Retry as retry:  # The files cannot be opened.
             error = retry.problem.type
             raise retry.problem from None
         except ApiError as problem:
@@ -97,7 +102,8 @@ class Executor:
     async def serve(
         self, call: Call, work: Request | SetForeignKeys | Ping | ExpireKeys | Migrate
     ) -> object:
-        """Run work wherever it belongs, and return the result that its type describes."""
+        """Route ``work`` to the node and worker that have to run it, and return its result. The
+        class of ``work`` documents what that result is."""
         match work:
             case Request():
                 return await self._dispatch(call, work)
@@ -142,8 +148,9 @@ class Executor:
         return outcome
 
     async def _read_history(self, call: Call, request: Request) -> Outcome | None:
-        """Read a hibernating database that has no sealed replica, as after a fork or a repair.
-        Return None if the call has to be routed. One that goes on to a member is handled there."""
+        """Read a hibernating database from its history, because it has no sealed replica, as after
+        a fork or a repair. Return None if the call has to be routed as usual. If it is then
+        forwarded to a member, that member tries its own history."""
         reader = self.sealed_reader
         app = call.caller.app
         name = request.database
@@ -153,8 +160,8 @@ class Executor:
             not call.caller.forwarded and reader.routes.get(app, name)
         ):
             return None
-        found = await self.queues.describe(app, name, call.deadline)
-        if found.phase != "hibernating" or not call.caller.reaches(found.incarnation):
+        described = await self.queues.describe(app, name, call.deadline)
+        if described.phase != "hibernating" or not call.caller.reaches(described.incarnation):
             return None
         try:
             source = await self.from_history(call, name)
@@ -174,9 +181,12 @@ class Executor:
         """Run a request as a dry run on a new database, which is discarded afterwards. That
         database has the tables of its migration set, if there is one."""
         migration = self.schema_gate.first_migration(call, request.database)
-        # Only a client that needs a newer schema than that can find the database behind.
-        needs = call.schema if call.schema > self.schema_gate.target(call, request.database) else 0
-        request = replace(request, dry_run=True, migration=migration, schema=(needs, ""))
+        # A new database gets the set's current schema. So it can be behind only if the client
+        # demands a newer one.
+        required_schema = (
+            call.schema if call.schema > self.schema_gate.target(call, request.database) else 0
+        )
+        request = replace(request, dry_run=True, migration=migration, schema=(required_schema, ""))
         call.caller.check()
         try:
             reply = await self.sandboxes.read(
@@ -206,7 +216,9 @@ async def _write(call: Call, request: Request, local: Local, permit: Permit) -> 
 
 async def _read(call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
     outcome = await local.replica.read(call, permit, request, request.consistency)
-    if request.consistency == "none" and outcome.behind:  # this replica may only lag its leader
+    # The migration may be missing only because this follower lags. Catch up with the leader, and
+    # read again.
+    if request.consistency == "none" and outcome.behind:
         outcome = await local.replica.read(replace(call, stand_in=True), permit, request, "weak")
     return _unless_behind(outcome)
 

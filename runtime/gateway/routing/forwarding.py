@@ -30,29 +30,33 @@ from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing.link import Abandoned, Link, interrupted
 
 AVOID_S: Final = 15.0
-"""How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,
-and lists it last."""
+"""For how long a gateway that has failed is tried only after all others. If its machine is dead,
+the node has missed its heartbeats by then, and puts it last in each route anyway."""
 CONNECT_S: Final = 2.0
-"""The timeout from the start of a connection to its greeting, which normally takes some
-milliseconds."""
+"""The timeout for connecting to another gateway and receiving its greeting, which normally takes
+some milliseconds."""
 UNREACHED_S: Final = 1.3
 """A machine that sends no TCP acknowledgement for this long counts as down. The remote kernel
 acknowledges however busy its gateway is, and the local kernel measures the time however busy this
 worker is. It checks the timeout only when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on
 a slow network."""
 NO_REPLICA: Final = "?"
-"""Stands for the incarnation of a database whose elections this node does not see."""
+"""A placeholder for the incarnation in calls that are forwarded by a node without an awake replica.
+Such a node does not see the database's elections, so it abandons these calls when their receiver
+becomes degraded."""
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
-"""A member's gateway fails with these types only when the call may be sent to another one."""
+"""The error types with which a member's gateway rejects a call that may safely be sent to another
+member."""
 _MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout", "busy")
+"""The error types that do not show a fault of the member, so that it is not avoided after them."""
 
 
 class Forwarding:
     """The links of one worker to other gateways.
 
     Args:
-        context: For TLS, as the client. None: this node has no certificate.
-        clock: Monotonic seconds.
+        context: The TLS context for outgoing connections, or None if this node has no certificate.
+        clock: Returns monotonic seconds.
     """
 
     def __init__(self, context: ssl.SSLContext | None, clock: Callable[[], float]) -> None:
@@ -64,8 +68,8 @@ class Forwarding:
     async def send(
         self, hops: Sequence[Hop], call: Call, work: Work, incarnation: str = ""
     ) -> tuple[Hop, Any]:
-        """Send a call to the first of ``hops`` that serves it. Returns that hop and the result.
-        With ``incarnation``, :meth:`abandon` ends the wait.
+        """Send a call to the first of ``hops`` that serves it. Returns that hop and the result. If
+        ``incarnation`` is given, a later :meth:`abandon` of it ends the wait.
 
         Raises :class:`ApiError`, or :class:`Retry` if the call may be sent elsewhere."""
         errors: list[ApiError] = []
@@ -93,7 +97,9 @@ class Forwarding:
                 call.doubt.exists = call.doubt.exists or problem.may_have_committed
                 errors.append(problem)
                 if problem.type == "not-leading":
-                    self._avoided.pop(hop, None)  # An avoided member is never asked to relay.
+                    # The member has responded, so stop avoiding it. An avoided member is never
+                    # asked to relay.
+                    self._avoided.pop(hop, None)
                     call = replace(call, awake=True)
         if unreached:
             errors.append(
@@ -108,7 +114,8 @@ class Forwarding:
             link.abandon(incarnation)
 
     def abandon_at(self, peers: Container[str]) -> None:
-        """Stop waiting for the calls that were sent to these nodes with :data:`NO_REPLICA`."""
+        """Stop waiting for the calls that were forwarded to these degraded nodes, for databases of
+        which this node has no awake replica (:data:`NO_REPLICA`)."""
         for hop, link in self._links.items():
             if hop.peer in peers:
                 link.abandon(NO_REPLICA)
@@ -144,15 +151,16 @@ class Forwarding:
         return sorted(hops, key=lambda hop: self._avoided[hop] if self.avoids(hop) else 0.0)
 
     def avoid(self, hop: Hop) -> None:
-        """Try this gateway last for some seconds."""
+        """Note that this gateway has failed, so that it is tried after all others for the next
+        :data:`AVOID_S` seconds."""
         self._avoided[hop] = self._clock() + AVOID_S
 
     def avoids(self, hop: Hop) -> bool:
         return self._avoided.get(hop, 0.0) > self._clock()
 
     def keep(self, fingerprints: Iterable[bytes]) -> None:
-        """Trust only these certificates from now on. Links to other gateways close after their last
-        result."""
+        """Close the links to all gateways whose certificates do not have one of these
+        ``fingerprints``. Each link closes after its last result."""
         trusted = set(fingerprints)
         for hop in [hop for hop in self._links if hop.fingerprint not in trusted]:
             self._links.pop(hop).retire()
@@ -160,6 +168,6 @@ class Forwarding:
 
 
 def most_useful(errors: Sequence[ApiError]) -> ApiError:
-    """Choose the error to report. Prefer a follower's error, because it shows that the database is
-    up. Otherwise take the last error."""
+    """Choose which of several members' errors to report. A follower's ``not-leading`` is preferred,
+    because it shows that the database is running. Otherwise the last error is chosen."""
     return next((error for error in errors if error.type == "not-leading"), errors[-1])

@@ -7,8 +7,8 @@ Its frames are numbered, so any number of calls may be in flight.
   rejected a certificate after TLS 1.3 let the sender finish its handshake.
 - The frames of one loop iteration leave in one write. A large message is cut into pieces, which
   take turns with all other messages, so it delays nobody.
-- A machine that lost power or is stalled closes no connection. So a link on which calls wait in
-  silence is pinged, and fails if that is not answered.
+- A machine that lost power or is stalled closes no connection. So if calls wait on a link and no
+  bytes arrive, the sender pings the receiver. The link fails if the ping is not answered.
 - Only the sender closes a link, because only it knows that no call is on its way. A receiver that
   stops asks it to, as HTTP/2 does with GOAWAY.
 """
@@ -43,40 +43,47 @@ SWEEP_S: Final = 0.1
 PING_S: Final = 0.4
 """A link is pinged after its calls have waited this long without any byte."""
 STALL_S: Final = 3.0
-"""A gateway that does not answer a ping for this long is stalled. A busy one must make it in time,
-because an abandoned write is in doubt."""
+"""The timeout for the response to a ping, after which the link fails. It has to be long enough for
+a busy gateway, because the outcome of the writes on a failed link is unknown."""
 IDLE_S: Final = 30.0
-"""A link is closed after this time without calls. Its other end may have vanished meanwhile, and
-the outcome of the next write on it would then be unknown."""
+"""A link is closed after this time without calls. Otherwise its other end could vanish unnoticed,
+and the outcome of the next write on it would be unknown."""
 _GRACE_S: Final = 1.0
-"""After a call's deadline, the receiver has this long to report that it has ended the call."""
+"""The sender waits this much longer than a call's deadline, so that the receiver can still report
+how the call has ended."""
 HEADER: Final = struct.Struct(">IBQ")
-"""The length of a frame's contents, its kind, and the number of its call."""
+"""The header of each frame: the length of its contents in bytes, its :class:`Kind`, and the number
+of the call to which it belongs."""
 
 Answer = Callable[[Call, Work], Awaitable[object]]
 """Runs a call that has arrived on a link, and returns its result. Raises :class:`ApiError`."""
 
 
 class Kind:
-    """The kinds of frames. The members of an Enum would take ten times as long to look up."""
+    """The kinds of frames on a link. They are plain integers, because the members of an Enum would
+    take ten times as long to look up."""
 
     PIECE = 0
-    """A part of a large message. Its last part has the message's own kind."""
+    """The frame has a piece of a large message, and more pieces follow. The frame with the last
+    piece has the kind of the message itself."""
     CALL = 1
     RESULT = 2
     PROBLEM = 3
     CHUNK = 4
-    """A part of a file. The next one follows only after :attr:`CONTINUE`."""
+    """The frame has a part of an exported file. The next part is sent only after the caller has
+    responded with :attr:`CONTINUE`."""
     CONTINUE = 5
     CANCEL = 6
     """The caller no longer wants the rest of the file."""
     PING = 7
     HELLO = 8
-    """The greeting, and the response to a ping."""
+    """The receiver's first frame on a new link, and also its response to a ping."""
     LEAVING = 9
-    """Send no further calls, and close the link after the last result."""
+    """The receiver is stopping. It requests that the sender send no further calls, and close the
+    link after the last result."""
     UNWANTED = 10
-    """The call was cancelled. The receiver ends it if that is still possible, and answers it."""
+    """The sender has cancelled a call. The receiver stops the call's work if that is still
+    possible, and responds to the call in either case."""
     PROGRESS = 11
     """The receiver has extended the call's deadline, and the sender has to do the same."""
 
@@ -103,13 +110,15 @@ class _Frames(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.has_received = False
-        """Bytes have arrived since this was last reset."""
+        """Whether any bytes have arrived since the last periodic check of the link, which clears
+        this flag."""
         self._loop = asyncio.get_running_loop()
         self._input = b""
         self._pieces: dict[int, list[bytes]] = {}
         self._output: list[bytes] = []
         self._large = deque[_Large]()
-        self._flushing = self._blocked = False
+        self._flushing = False
+        self._blocked = False
 
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         raise NotImplementedError
@@ -157,23 +166,24 @@ class _Frames(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self.has_received = True
-        data, at = self._input + data, 0
-        while len(data) - at >= HEADER.size:
-            size, kind, number = HEADER.unpack_from(data, at)
-            if size > PIECE:  # the other side speaks another protocol
+        data = self._input + data
+        offset = 0
+        while len(data) - offset >= HEADER.size:
+            size, kind, number = HEADER.unpack_from(data, offset)
+            if size > PIECE:  # The other side speaks another protocol.
                 self.transport.abort()
                 return
-            if (end := at + HEADER.size + size) > len(data):
+            if (end := offset + HEADER.size + size) > len(data):
                 break
             message = data[end - size : end]
-            at = end
+            offset = end
             if kind == Kind.PIECE:
                 self._pieces.setdefault(number, []).append(message)
                 continue
             if number in self._pieces:
                 message = b"".join([*self._pieces.pop(number), message])
             self._on_message(kind, number, message)
-        self._input = data[at:]
+        self._input = data[offset:]
 
 
 class _Pending(msgspec.Struct):
@@ -188,14 +198,16 @@ class _Pending(msgspec.Struct):
 
 
 class Link(_Frames):
-    """The end that sends calls. It takes them at once, and sends them after the greeting.
+    """The end of a link that sends calls. It accepts calls while it is still connecting, and sends
+    them once the other end has greeted.
 
     Args:
-        peer: What errors call the other end.
-        connect: Connects this protocol, and checks who has answered. It raises OSError or
-            :class:`NotSent`.
-        connect_s: The time from here to the greeting.
-        pings: Whether a silent link is pinged. The node itself notices a stalled worker.
+        peer: The name of the other end in error messages.
+        connect: Opens the connection for this link, and verifies the identity of the other end. It
+            raises OSError or :class:`NotSent`.
+        connect_s: The timeout for connecting and receiving the greeting.
+        pings: Whether to ping the other end when it sends nothing. Links between the workers of one
+            node need no pings, because the node notices a stalled worker.
     """
 
     def __init__(
@@ -240,7 +252,8 @@ class Link(_Frames):
                     self._send(Kind.CALL, number, messages.pack(pending.call, pending.work, now))
 
     def submit(self, call: Call, work: Work, incarnation: str = "") -> Awaitable[Any]:
-        """Send a call. Awaiting it gives its result. ``incarnation``: see :meth:`abandon`.
+        """Send a call, and return an awaitable for its result. A later :meth:`abandon` of
+        ``incarnation`` ends the wait.
 
         Raises:
             ApiError: The other end has answered with it.
@@ -275,7 +288,7 @@ class Link(_Frames):
                 answer = pending.answer = self._loop.create_future()
                 self._send(Kind.CONTINUE, number)
         except Broken as error:
-            if begun:  # no other member can send the rest of this file
+            if begun:  # No other member can send the rest of this file.
                 raise ApiError("unavailable", str(error)) from None
             raise
         finally:
@@ -283,8 +296,9 @@ class Link(_Frames):
                 self._send(Kind.CANCEL, number)
 
     def abandon(self, incarnation: str) -> None:
-        """Fail the calls that were submitted with this incarnation, with :class:`Abandoned`. Their
-        results are still expected, because one may have begun a session."""
+        """Make the calls that were submitted with this ``incarnation`` raise :class:`Abandoned`.
+        Their results are still read when they come, because a call may have begun a session that
+        has to be closed."""
         for pending in self._pending.values():
             if pending.incarnation == incarnation and not pending.answer.done():
                 pending.answer.set_exception(Abandoned("another leader was elected meanwhile"))
@@ -310,9 +324,9 @@ class Link(_Frames):
             self._finish(number, Broken(because) if self.established else NotSent(because))
 
     def _sweep(self) -> None:
-        """Check the deadlines of the calls, and whether the other end is alive. Silence is measured
-        in sweeps instead of seconds, so that a pause of this worker is not blamed on the other
-        end."""
+        """Check the deadlines of the calls, and whether the other end is alive. The time without
+        received bytes is counted in runs of this method instead of seconds, so that a pause of this
+        worker is not blamed on the other end."""
         if not self._pending:
             self._idle = True
             self._silent_sweeps = 0
@@ -327,7 +341,8 @@ class Link(_Frames):
                 pending.cancelled = True
                 self._send(Kind.UNWANTED, number, pending.call.ticket.cancelled.encode())
         silent = self._pings and self.established and not self.has_received
-        self._silent_sweeps, self.has_received = self._silent_sweeps + 1 if silent else 0, False
+        self._silent_sweeps = self._silent_sweeps + 1 if silent else 0
+        self.has_received = False
         if self._silent_sweeps == round(PING_S / SWEEP_S):
             self._send(Kind.PING)
         elif self._silent_sweeps >= round((PING_S + STALL_S) / SWEEP_S):
@@ -389,9 +404,9 @@ class Link(_Frames):
 
 
 def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiError:
-    """Return the error for a call whose link has failed, if the call may be sent elsewhere. Raise
-    :class:`ApiError` instead if the call has timed out, or may have written and cannot be
-    repeated."""
+    """Handle the failure of a call's link. If the call can safely be retried elsewhere, return an
+    ``unavailable`` error. If it has timed out, or may have written and cannot be repeated, raise
+    :class:`ApiError` instead."""
     if isinstance(error, TimeoutError):
         raise ApiError("query-timeout", call.too_late, call.writes and link.established) from None
     if not call.repeatable:
@@ -424,7 +439,8 @@ class IncomingLink(_Frames):
         self._send(Kind.HELLO)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        """Cancel all calls, as when their clients have left."""
+        """Cancel all running calls of this link, in the same way as if their clients had
+        disconnected."""
         self.closed.set_result(None)
         self._large.clear()
         for ticket in self._tickets.values():

@@ -1,9 +1,9 @@
 """Queues for queries that wait until their database is available.
 
-However many queries wait for a database, the worker has one request to the node for each kind of
-them, such as those that may create it. Waits are bounded in number and time. Each ends with a
-permit, with the gateways of other nodes, or with an error. A forwarded query never gets gateways,
-so only a member with a replica can relay it.
+However many queries wait for a database, the worker sends the node only one request for each kind
+of query. For example, the queries that may create the database are one kind. Waits are bounded in
+number and time. Each ends with a permit, with the gateways of other nodes, or with an error. A
+forwarded query never gets gateways, so only a member with a replica can relay it.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard", "may-have-com
 """After an error of these types, a change that was sent to the node may still have happened."""
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25
-"""The longest backoff. After an rqlited has died, the node may report its gate as open until it
-notices the exit."""
+"""The longest pause between a query's attempts to enter its database. Attempts can fail repeatedly,
+because the node reports the gate of a dead rqlited as open until it notices the exit."""
 _CANCELLED_POLL_S: Final = 0.1
 
 
@@ -49,7 +49,8 @@ _ToNode = DatabaseRequest | ListNames | DescribeDatabase | RevokeTokens | Operat
 
 
 class _Key(NamedTuple):
-    """The key of a queue. For its flags, see :meth:`Queues.way`."""
+    """Identifies a queue: queries wait together if they have the same database and the same flags.
+    :meth:`Queues.way` explains the flags."""
 
     app: str
     name: str
@@ -60,21 +61,24 @@ class _Key(NamedTuple):
 
 @define(eq=False)
 class _Queue:
-    """All queries of one worker that wait for one database."""
+    """The queries of one worker that wait for the same database, and have the same flags."""
 
     pending: Request | None = None
-    """The request to the node that is outstanding for all of them."""
+    """The id of the request that was sent to the node on behalf of all waiting queries, or None if
+    no request is outstanding."""
     extended: float = 0.0
     """The loop time to which the queries' wait was extended, because the wake has made progress."""
     shortage: ApiError | None = None
-    """Why the request waits for the node's admission control, if it does or did."""
+    """If the node is delaying the wake because it lacks CPU time or a free slot, the error that the
+    queries get when they time out. Otherwise None."""
     waiters: dict[asyncio.Future[None], None] = field(factory=dict[asyncio.Future[None], None])
-    """The keys are in the order of arrival, in which their queries also go on."""
+    """A future for each waiting query. The dictionary serves as an ordered set, so that queries are
+    resumed in the order of their arrival."""
 
 
 class Queues:
-    """The queues of one worker, and its other requests to the node. ``send`` queues a frame for the
-    node."""
+    """Holds the queries that wait for their databases to wake, and sends the worker's other
+    requests to the node. ``send`` queues a frame for the node."""
 
     def __init__(
         self,
@@ -95,7 +99,8 @@ class Queues:
         """The part of an :class:`Operated` body that has arrived. The node sends no other frame
         between its pieces."""
         self._direct: dict[Request, asyncio.Future[Any]] = {}
-        """Requests that wait for a response of their own."""
+        """The futures for the node's responses to requests that belong to no queue, by request
+        id."""
 
     async def way(
         self,
@@ -108,14 +113,16 @@ class Queues:
         passive: bool = False,
         failed_tries: int = 0,
     ) -> Permit | tuple[Hop, ...]:
-        """Wait for a permit, or for the gateways that serve the database.
+        """Wait until the database can be used, and have the node wake it if necessary. Returns a
+        permit for the local replica, or the gateways of the other nodes that serve it.
 
         Args:
             deadline: In loop time.
             forwarded: The query came from another gateway, so it can only get a permit.
             creates: Create the database if it does not exist.
             passive: See :attr:`Call.passive`.
-            failed_tries: From 1 on, consult the node even if the gate seems open, and back off.
+            failed_tries: The number of attempts of this query that have failed. If it is not 0,
+                pause first, and consult the node even if the gate seems open.
 
         Raises:
             ApiError: The node's cause, or ``wake-timeout``, ``busy`` or ``stopping``.
@@ -172,7 +179,7 @@ class Queues:
                 f"{len(queue.waiters)} queries already wait for this database to wake: retry later",
             )
         if queue.pending is None:
-            queue.pending = self._next()
+            queue.pending = self._next_request_id()
             self._pending[queue.pending] = key
             elsewhere = self._gates.is_stalled(key.app, key.name)
             self._send(DatabaseRequest(0, queue.pending, elsewhere=elsewhere, **key._asdict()))
@@ -210,8 +217,9 @@ class Queues:
 
     def progressed(self, app: str, name: str, shortage: str, detail: str) -> None:
         """Restart the timeout of the waiting queries, because the wake of this database has made
-        progress. If ``shortage`` is not empty, the wake waits for admission. The queries then wait
-        until their own deadlines, and get an error of that type."""
+        progress. If the node is delaying the wake for lack of CPU time or a free slot, ``shortage``
+        is an error type. The queries then wait until their own deadlines, and fail with that type
+        and ``detail``."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
         for queue in self._queues_of(app, name):
             queue.extended = until
@@ -223,28 +231,32 @@ class Queues:
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
         """Fetch a page of the application's databases from the node. Raises :class:`ApiError`."""
-        request = ListNames(self._config.worker, self._next(), app, prefix, cursor)
-        return await self._answer(request, deadline)
+        request = ListNames(self._config.worker, self._next_request_id(), app, prefix, cursor)
+        return await self._request_from_node(request, deadline)
 
     async def describe(
         self, app: str, name: str, deadline: float, incarnation: str = ""
     ) -> Described:
-        """Fetch the directory's description of the database with this name. If ``incarnation`` is
-        given and was dropped, the response says that instead. This does not wake the database.
-        Raises :class:`ApiError`."""
-        request = DescribeDatabase(0, self._next(), app, name, incarnation)
-        return await self._answer(request, deadline)
+        """Fetch the node's description of the database ``name``, such as its incarnation and phase,
+        without waking it. If ``incarnation`` is given and was dropped, the response reports that
+        instead. Raises :class:`ApiError`."""
+        request = DescribeDatabase(0, self._next_request_id(), app, name, incarnation)
+        return await self._request_from_node(request, deadline)
 
     async def revoke_tokens(self, incarnation: str, deadline: float) -> None:
         """Have all tokens of a database revoked. Raises :class:`ApiError`."""
-        await self._answer(RevokeTokens(0, self._next(), incarnation), deadline)
+        await self._request_from_node(
+            RevokeTokens(0, self._next_request_id(), incarnation), deadline
+        )
 
     async def operate(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
-        """Have the node run an operation, and return the body of the response. Raises
-        :class:`ApiError`."""
+        """Have the node run a management operation with the JSON ``arguments``, and return the body
+        of its response. Raises :class:`ApiError`."""
         call.caller.check()
-        what = (operation.name, arguments, call.caller.who, call.request_id)
-        order = Operate(self._config.worker, self._next(), *what, clock.monotonic(), call.address)
+        fields = (operation.name, arguments, call.caller.who, call.request_id)
+        order = Operate(
+            self._config.worker, self._next_request_id(), *fields, clock.monotonic(), call.address
+        )
         abandoned = Abandoned(self._config.worker, order.request)
 
         async def notify_when_cancelled() -> None:
@@ -256,10 +268,10 @@ class Queues:
 
         watch = asyncio.create_task(notify_when_cancelled()) if operation.changes else None
         try:
-            return (await self._answer(order, call.deadline)).body
+            return (await self._request_from_node(order, call.deadline)).body
         except ApiError as problem:
-            unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
-            raise evolve(problem, may_have_committed=unknown) from None
+            may_have_committed = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
+            raise evolve(problem, may_have_committed=may_have_committed) from None
         except asyncio.CancelledError:
             if operation.waits:
                 self._send(abandoned)
@@ -274,9 +286,9 @@ class Queues:
         """Fetch the gateways of the other members that serve this database. Raises
         :class:`ApiError`."""
         request = DatabaseRequest(
-            0, self._next(), app, name, elsewhere=True, creates=False, passive=passive
+            0, self._next_request_id(), app, name, elsewhere=True, creates=False, passive=passive
         )
-        return await self._answer(request, deadline) or ()
+        return await self._request_from_node(request, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
         """Whether other members can serve a database whose rqlited here is stalled."""
@@ -286,15 +298,17 @@ class Queues:
             return False
 
     async def others_take_writes(self, app: str, name: str, deadline: float) -> bool:
-        """Whether healthy members take this database's writes, while this node's disk is below its
-        reserve. They also take over its leadership then (P78)."""
-        request = DatabaseRequest(0, self._next(), app, name, creates=False, disk_short=True)
+        """Return whether other, healthy members can take this database's writes while this node's
+        disk is nearly full. If so, they also take over its leadership (P78)."""
+        request = DatabaseRequest(
+            0, self._next_request_id(), app, name, creates=False, disk_short=True
+        )
         try:
-            return bool(await self._answer(request, deadline))
+            return bool(await self._request_from_node(request, deadline))
         except ApiError:
             return False
 
-    async def _answer(self, request: _ToNode, deadline: float) -> Any:
+    async def _request_from_node(self, request: _ToNode, deadline: float) -> Any:
         if not self._gates.serving:
             raise ApiError("stopping", LOST_NODE)
         if len(self._direct) >= self._config.waiting:
@@ -317,15 +331,21 @@ class Queues:
                     waiter.set_result(None)
 
     def answered(self, answer: Answer) -> None:
-        """Apply the node's response. A late or unknown one changes nothing."""
+        """Pass the node's error or empty response to whoever waits for that request. A response for
+        which nobody waits is ignored."""
         problem = ApiError(answer.type, answer.detail, limit=answer.limit) if answer.type else None
         direct = self._direct.get(answer.request)
         if direct is not None and not direct.done():
-            direct.set_exception(problem) if problem else direct.set_result(None)
+            if problem:
+                direct.set_exception(problem)
+            else:
+                direct.set_result(None)
         self._finish(self._pending.pop(answer.request, None), problem)
 
     def routed(self, routed: Route) -> None:
-        """Apply the node's response that other nodes serve the database."""
+        """Handle the node's response that other nodes serve a database. The route is cached, and
+        the waiting queries go on. Queries that were forwarded to this node fail instead, so that
+        they are not forwarded again."""
         key = self._pending.pop(routed.request, None)
         direct = self._direct.get(routed.request)
         if direct is not None and not direct.done():
@@ -353,8 +373,9 @@ class Queues:
         self._drop_if_over(key, queue)
 
     def responded(self, frame: Names | Described | Operated) -> None:
-        """Apply the response to a :class:`ListNames`, :class:`DescribeDatabase` or
-        :class:`Operate`."""
+        """Pass the node's response to the caller that has sent a :class:`ListNames`,
+        :class:`DescribeDatabase` or :class:`Operate`. A response in several frames is first put
+        together."""
         if isinstance(frame, Operated):
             self._pieces.append(frame.body)
             if frame.more:
@@ -379,6 +400,6 @@ class Queues:
         if not queue.waiters and queue.pending is None and self._queues.get(key) is queue:
             del self._queues[key]
 
-    def _next(self) -> Request:
+    def _next_request_id(self) -> Request:
         self._sequence += 1
         return request_of(self._config.worker, self._sequence)

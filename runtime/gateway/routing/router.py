@@ -1,16 +1,18 @@
 """Routes a call to the node whose replica leads its database, and there to the right worker.
 
-- A call is forwarded with its work, first to the leader that this node knows of. A member that does
-  not lead rejects it, and the first gateway tries the next. The member that served it is cached.
+- A call is forwarded first to the leader that this node knows of. A member that does not lead
+  rejects it, and the first gateway tries the next. The member that served it is cached.
 - A call is retried only if it certainly had no effect, or is repeatable. So clients do not
   notice a change of leader.
 - If no leader responds for :data:`DETOUR_AFTER_S`, the link to it may be broken, so the other
-  members are asked to *relay* the call. A relay sends it on without that flag, so a call makes at
+  members are asked to *relay* the call. A relay forwards it as an ordinary call, so a call makes at
   most two hops, and never loops.
 - An rqlited may keep leading while its node or gateway is down. If no member reaches the leader's
-  gateway, the reachable one with the lowest peer id stands in. That comes last, because beside a
-  leader that others still reach, the two writers would keep fencing each other.
-- A call that resumes a Raft group first waits for a slot (:mod:`runtime.gateway.routing.limiter`).
+  gateway, the reachable member with the lowest peer id *stands in*: it serves the call although it
+  is a follower. That is the last resort, because beside a leader that others still reach, the two
+  writers would keep fencing each other.
+- A call that goes through the Raft log may have to resume paused rqlited processes, so it first
+  waits for a slot (:mod:`runtime.gateway.routing.limiter`).
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
   starts an election if it is dead.
 - Every call ends by its deadline (R37), which only the progress of a large change extends.
@@ -49,20 +51,25 @@ from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.suspicion import Suspicion
 
 DETOUR_AFTER_S: Final = 0.5
+"""How long a call searches for the leader directly, before it also tries a relay or a stand-in."""
 RELAY_S: Final = 30.0
-"""How long a relay is used before one call tries the leader's gateway again."""
+"""For how long calls keep going through a member that relays them to the leader, before one call
+tries the leader's gateway directly again."""
 STAND_IN_S: Final = 5.0
-"""How long a stand-in is used before the leader's gateway is tried again."""
+"""For how long calls keep going to a follower that serves in place of the leader (a stand-in),
+before the leader's gateway is tried again."""
 _MIN_RETRY_S: Final = 0.5
 """A call that has less time left than this is not retried, so that its client gets the cause of the
 failure instead of a timeout."""
 _OPENS_S: Final = 0.25
-"""How long a call waits for the local gate if the database is known to be awake. The wait is short,
-because after a wake the gates of all members open at about the same time."""
+"""How long a call waits for the local replica to admit it, if another member has the database
+awake. The wait is short, because after a wake all members become ready at about the same time."""
 _PEER_S: Final = 3.0
 _POLL_S: Final = 0.05
 
 Place = Literal["any replica", "leader", "writer"]
+"""Where work has to run: on any member, on the leader's node, or in the one worker of that node
+that has the database's writer."""
 Role = Literal["leader", "relay", "stand-in"]
 _CACHED_S: Final[dict[Role, float]] = {"leader": math.inf, "relay": RELAY_S, "stand-in": STAND_IN_S}
 
@@ -74,7 +81,8 @@ class Local:
     replica: Replica
     writer: Writer
     claim: str
-    """The socket name that the worker with this database's writer listens on (see ``siblings``)."""
+    """The name of the Unix socket that a worker binds to become this database's writer. Other
+    workers send their writes to it (see :mod:`runtime.gateway.routing.siblings`)."""
     leader_changed_at: float = -math.inf
     """The loop time at which rqlited has last found or lost a leader."""
 
@@ -82,11 +90,13 @@ class Local:
 W = TypeVar("W", bound=Work)
 T = TypeVar("T")
 Here = Callable[[Call, W, Local, Permit], Awaitable[T]]
-"""Runs work on this node. Raises :class:`Retry` and :class:`ApiError`."""
+"""The type of a function that does a call's work on the local replica, once the router has chosen
+this worker. It may raise :class:`Retry` and :class:`ApiError`."""
 
 
-class _Try(msgspec.Struct):
-    """The arguments that stay the same while one round tries the members."""
+class _Attempt(msgspec.Struct):
+    """The arguments of one attempt to route a call, which stay the same for all members that the
+    attempt tries."""
 
     work: Work
     place: Place
@@ -103,12 +113,12 @@ class _Server:
     """The member's gateway, or None if the member is this node."""
     role: Role
     until: float
-    """Loop time at which the leader is searched again."""
+    """The loop time at which this entry expires, so that a call searches for the leader again."""
 
 
-def _addressed(call: Call, role: Role) -> Call:
-    """Return the call with the flags for a member in this role. The role that this node was given
-    is not passed on."""
+def _with_role(call: Call, role: Role) -> Call:
+    """Return the call with its flags ``relay`` and ``stand_in`` set for a receiver that is to act
+    in ``role``. The flags with which the call arrived at this node are overwritten."""
     relay = role == "relay"
     stand_in = role == "stand-in"
     if (call.relay, call.stand_in) == (relay, stand_in):
@@ -117,17 +127,18 @@ def _addressed(call: Call, role: Role) -> Call:
 
 
 def _needs_slot(work: Work, place: Place) -> bool:
-    """Return whether this is a new request that goes through Raft's log. A transaction waits only
-    before its first step, because it may hold the write lock afterwards."""
+    """Return whether the work has to wait for a slot of the :class:`Limiter`, as work that goes
+    through the Raft log does. A session waits only before its first step, because it may hold the
+    write lock afterwards."""
     if type(work) is not Request:
         return place == "writer"
     return (place == "writer" or work.consistency == "strong") and not work.resumes
 
 
-def _certain(call: Call, result: T) -> T:
-    """Return the result of a call whose earlier attempt may have written. A result that shows that
-    the idempotency key is stored settles the doubt, because the earlier attempt can no longer
-    commit. Any other error is raised as one that may have committed."""
+def _settle_doubt(call: Call, result: T) -> T:
+    """Handle the result of a retried call whose earlier attempt may have committed. A success, or
+    an error that is stored under the idempotency key, is the definite outcome and is returned. Any
+    other error is raised with ``may_have_committed``, since the earlier attempt may still count."""
     error = result.error if isinstance(result, Outcome) and not result.repeated else None
     if error is not None and error.type not in FINAL:
         raise ApiError(error.type, error.detail, True, code=error.code, limit=error.limit)
@@ -169,15 +180,17 @@ class Router:
         self._suspicion = Suspicion(send, self._gates.lag)
         self._own_calls = Limiter(self._gates.lag, WRITES_PER_CORE)
         self._forwarded_calls = Limiter(self._gates.lag, WRITES_PER_CORE)
-        """Forwarded calls have slots of their own. Otherwise two gateways could fill all their
-        slots with calls that wait for each other's."""
+        """Limits the calls that other gateways have forwarded. It is separate from the limiter for
+        this gateway's own calls, or two gateways could fill all their slots with calls that wait
+        for each other."""
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
 
     # Frames from the node.
 
     def opened(self, gate: Gate) -> None:
-        """Handle the opening of a gate, behind which rqlited may have restarted."""
+        """Handle the node's message that a database's gate is open. Its rqlited may have restarted
+        since the gate was last open."""
         self._suspicion.opened(gate.incarnation, gate.run)
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             local.replica.reopened(gate)
@@ -187,7 +200,8 @@ class Router:
                 self.forget(gate.incarnation)
 
     def restarting(self, incarnation: str) -> None:
-        """Keep the queries in flight from the files that a new rqlited is rebuilding."""
+        """Prevent queries in flight from opening the database's files, because its rqlited is
+        restarting and will rebuild them."""
         if local := self._locals.get(incarnation):
             self._services.sandboxes.forget(local.replica.source)
 
@@ -210,8 +224,9 @@ class Router:
                 self._forwarding.avoid(server.hop)
 
     def avoid(self, degraded: frozenset[str]) -> None:
-        """Stop relying on nodes that have become degraded. Such a node may never learn that it
-        has lost its leaders, and a node without a replica does not see the election either."""
+        """Take the new set of ``degraded`` nodes, and forget the cached routes and leaders that may
+        lead to them. A degraded node may never learn that its replicas no longer lead, and a node
+        without a replica does not see the election either."""
         if degraded != self._degraded:
             self._forwarding.abandon_at(degraded - self._degraded)
             self._degraded = degraded
@@ -230,8 +245,9 @@ class Router:
             self._servers.pop((local.replica.gate.app, local.replica.gate.name), None)
 
     def leave(self) -> None:
-        """Release all claims, because this worker is being replaced. Its successor then becomes the
-        writer of its databases."""
+        """Stop being the writer of any database, by closing the sockets that mark this worker as
+        their writer. Call this when the worker is being replaced, so that its successor can take
+        over."""
         self._leaving = True
         for local in self._locals.values():
             self._siblings.release(local.claim)
@@ -264,8 +280,9 @@ class Router:
         return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
     async def run(self, call: Call, work: W, place: Place, here: Here[W, T]) -> T:
-        """Call ``here`` where ``place`` requires, with retries, and return its result. If that is
-        on another node or worker, ``work`` is sent there instead. Raises :class:`ApiError`."""
+        """Run a call on the node and in the worker that ``place`` requires, with retries, and
+        return its result. If this worker is the right one, it calls ``here``. Otherwise it forwards
+        ``work``. Raises :class:`ApiError`."""
         detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
         until = math.inf
         name = work.database
@@ -283,11 +300,12 @@ class Router:
                     detours_from += self._clock() - queued_at
                 if permit is not None:
                     self._suspicion.watch(permit)
-                call.check()  # It may have waited for a wake, or for a leader.
-                attempt = _Try(work, place, here, permit)
+                # The call may have been cancelled while it waited for a wake or a leader.
+                call.check()
+                attempt = _Attempt(work, place, here, permit)
                 result = await self._round(call, attempt, hops, detours_from, tries)
                 served = True
-                return _certain(call, result) if call.doubt.exists else result
+                return _settle_doubt(call, result) if call.doubt.exists else result
             except Retry as retry:
                 problem = retry.problem
                 if permit is not None:
@@ -320,15 +338,16 @@ class Router:
             tries += 1
 
     async def _round(
-        self, call: Call, attempt: _Try, hops: tuple[Hop, ...], detours_from: float, tries: int
+        self, call: Call, attempt: _Attempt, hops: tuple[Hop, ...], detours_from: float, tries: int
     ) -> Any:
-        """Try each member once as the leader. After the loop time ``detours_from``, also try each
-        as a relay, and then one as a stand-in. ``tries`` is the number of earlier rounds. Raises
+        """Make one pass over the members in search of the leader, and return the call's result. If
+        the loop time ``detours_from`` has passed, also ask members to relay the call, and finally a
+        follower to serve it itself. ``tries`` is the number of earlier passes. Raises
         :class:`Retry` if no member serves the call."""
         permit = attempt.permit
         name = attempt.work.database
         if permit is not None and (not call.may_be_forwarded or attempt.place == "any replica"):
-            return await self._here(call, attempt)
+            return await self._run_here(call, attempt)
         if permit is not None:
             # Register the database, so that this worker handles a change of its leader.
             self.local(permit)
@@ -348,11 +367,12 @@ class Router:
             self._servers.pop(key, None)
         if permit is not None:
             try:
-                # Asking a follower would resume it. A later round asks it nevertheless, because
-                # the news of its election may be late.
+                # Skip the local rqlited if it is known to be a follower, because a request would
+                # resume it if it is paused. A later round tries it anyway, because the news that it
+                # was elected may be late.
                 if permit.incarnation in self._following and not tries:
                     raise not_leading()
-                return await self._here(_addressed(call, "leader"), attempt)
+                return await self._run_here(_with_role(call, "leader"), attempt)
             except Retry as retry:
                 failures.append(retry.problem)
             hops = await self._queues.others(
@@ -378,25 +398,29 @@ class Router:
         raise Retry(most_useful(failures))
 
     def _is_electing(self, permit: Permit | None) -> bool:
-        """Return whether the leader has only just changed. A call that has waited for the old one
-        needs no stand-in then, which would end the new leader's transactions."""
+        """Return whether the database's leader has changed within the last :data:`DETOUR_AFTER_S`.
+        If so, no follower should stand in as the writer, because that would end the new leader's
+        transactions."""
         local = None if permit is None else self._locals.get(permit.incarnation)
         return local is not None and self._clock() < local.leader_changed_at + DETOUR_AFTER_S
 
     async def _send_to(
         self,
         call: Call,
-        attempt: _Try,
+        attempt: _Attempt,
         members: tuple[Hop, ...] | None,
         role: Role,
         *,
         remember: bool = True,
     ) -> Any:
-        """Have one of ``members`` serve the call in this role. None stands for this node."""
-        call, permit = _addressed(call, role), attempt.permit
+        """Send the call to the first of ``members`` that serves it in ``role``, and return the
+        result. If ``members`` is None, run the call on this node. With ``remember``, later calls
+        try the same member first."""
+        call = _with_role(call, role)
+        permit = attempt.permit
         if members is None:
             hop = None
-            result = await self._here(call, attempt)
+            result = await self._run_here(call, attempt)
         else:
             # A call that may be repeated stops waiting when a new leader is elected.
             incarnation = ""
@@ -418,7 +442,8 @@ class Router:
             return None
         if self._clock() < server.until:
             return server
-        if server.role == "relay":  # the search may take seconds, so only this call makes it
+        # The search may take seconds, so all other calls keep using the relay meanwhile.
+        if server.role == "relay":
             self._servers[key] = evolve(server, until=self._clock() + RELAY_S)
         else:
             del self._servers[key]
@@ -427,7 +452,7 @@ class Router:
     def _reachable(self, hops: tuple[Hop, ...]) -> tuple[Hop, ...]:
         return tuple(hop for hop in hops if not self._forwarding.avoids(hop))
 
-    async def _here(self, call: Call, attempt: _Try) -> Any:
+    async def _run_here(self, call: Call, attempt: _Attempt) -> Any:
         if attempt.permit is None:
             raise Retry(ApiError("unavailable", "this node has no replica of the database: retry"))
         local = self.local(attempt.permit)
@@ -435,7 +460,7 @@ class Router:
             call.ticket.leader = self._config.peer  # A later attempt may replace this.
         try:
             if attempt.place == "writer" and self._leaving:
-                with suppress(Retry):  # perhaps nobody has taken its place yet
+                with suppress(Retry):  # No other worker may have become the writer yet.
                     return await self._siblings.call(local.claim, call, attempt.work)
             elif attempt.place == "writer" and not self._siblings.claim(local.claim):
                 return await self._siblings.call(local.claim, call, attempt.work)
@@ -447,18 +472,19 @@ class Router:
             raise Retry(problem) from None
 
     async def to(self, call: Call, work: Work, peer: str) -> Any:
-        """Forward the call to this peer. Raises :class:`Retry` if it is unreachable or not a
-        member. Waits a little, because right after a wake this node may not know yet that the peer
-        serves."""
+        """Forward the call to the node ``peer``, and return the result. Right after a wake this
+        node may not know yet that the peer serves the database, so it waits up to :data:`_PEER_S`
+        for that. Raises :class:`Retry` if the peer is unreachable or not a member."""
         name = work.database
         send = self._forwarding.send
-        server, call = self._servers.get((call.caller.app, name)), _addressed(call, "leader")
+        server = self._servers.get((call.caller.app, name))
+        call = _with_role(call, "leader")
         if server is not None and server.hop is not None:
             if server.hop.peer == peer:
                 return (await send((server.hop,), call, work))[1]
             if server.role == "relay" and not call.caller.forwarded:
                 with suppress(Retry):
-                    return (await send((server.hop,), _addressed(call, "relay"), work))[1]
+                    return (await send((server.hop,), _with_role(call, "relay"), work))[1]
         until = min(call.deadline, self._clock() + _PEER_S)
         while self._clock() < until:
             for hop in await self._queues.others(call.caller.app, name, call.deadline):
@@ -475,19 +501,19 @@ class Router:
         :class:`ApiError`."""
         storage = self._storage
         if not tries and (permit := self._gates.enter(call.caller.app, name, passive=call.passive)):
-            return self._if_reached(call, permit)
-        wanted = call.creates and not call.caller.incarnation
-        room = not storage.is_full(call.caller.app)
-        briefly = call.awake and not self._gates.hands_over(call.caller.app, name)
+            return self._check_incarnation(call, permit)
+        wants_creation = call.creates and not call.caller.incarnation
+        has_quota = not storage.is_full(call.caller.app)
+        waits_briefly = call.awake and not self._gates.hands_over(call.caller.app, name)
         try:
             way = await self._queues.way(
                 call.caller.app,
                 name,
-                min(call.deadline, self._clock() + _OPENS_S) if briefly else call.deadline,
+                min(call.deadline, self._clock() + _OPENS_S) if waits_briefly else call.deadline,
                 forwarded=call.caller.forwarded,
                 # Creation needs the write scope and free quota, because a database permanently
                 # takes space on several nodes.
-                creates=wanted and call.caller.may("write") and room,
+                creates=wants_creation and call.caller.may("write") and has_quota,
                 passive=call.passive,
                 failed_tries=tries,
             )
@@ -499,20 +525,21 @@ class Router:
                 raise
             if call.caller.incarnation:
                 raise unauthorized(DROPPED) from None
-            if wanted:
+            if wants_creation:
                 storage.check_new(call)
             by_write = self._config.writes_create and not call.never_creates
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise ApiError(problem.type, f"{problem.detail}: {how} creates it") from None
-        return self._if_reached(call, way) if isinstance(way, Permit) else way
+        return self._check_incarnation(call, way) if isinstance(way, Permit) else way
 
-    def _if_reached(self, call: Call, permit: Permit) -> Permit:
+    def _check_incarnation(self, call: Call, permit: Permit) -> Permit:
         """Return the permit if the caller may use this incarnation. If the caller's token is for
         another database of the same name, release the permit and raise :class:`ApiError`."""
         if call.caller.reaches(permit.incarnation):
             return permit
         self._gates.leave(permit)
-        if call.caller.forwarded:  # either node may be behind, so another member may still serve
+        # This node or the sender may be out of date, so another member may still serve the call.
+        if call.caller.forwarded:
             raise ApiError(
                 "not-a-member", "the token is for another database of this name: get a new token"
             )

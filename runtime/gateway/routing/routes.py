@@ -16,8 +16,8 @@ ROUTES: Final = 10_000
 
 
 class Routes:
-    """The gateways that serve each database, as the node has reported them. ``clock``: monotonic
-    seconds."""
+    """A cache of each database's *route*: the gateways that serve it, as the node has reported
+    them. ``clock`` returns monotonic seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -34,7 +34,7 @@ class Routes:
         return hops if self._clock() < until else ()
 
     def was_routed(self, app: str, name: str) -> bool:
-        """Return whether the database has a route, even one that has expired."""
+        """Return whether the cache has an entry for the database, even one that has expired."""
         return (app, name) in self._known
 
     def clear(self) -> None:

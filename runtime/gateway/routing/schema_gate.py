@@ -1,4 +1,4 @@
-"""Migrates a database of a set before a statement runs on an older schema.
+"""Migrates a database that lacks a migration of its migration set, before a statement runs on it.
 
 The first gateway gives each call the migration that its database must have. The sandbox checks that
 in the snapshot that it is about to use, and otherwise fails with ``schema-behind``. Only then does
@@ -39,14 +39,16 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 
 LOADING_S: Final = 5.0
-"""How long the calls of a new worker wait for the sets. Then they run without them."""
+"""How long the calls of a newly started worker wait for the node to send the migration sets. After
+that, they run without migrating their databases."""
 RETRY_S: Final = 10.0
-"""If the set does not list the failure of a migration, as when it has too many, a worker tries
-again after this time, or when the sets change."""
+"""How long after a failed migration a worker tries that database again, unless the migration sets
+change first. This applies only if the set does not record the failure, as when its list of failures
+is full."""
 _MARGIN_S: Final = 2.0
 """A migration times out this long before its call does, so that the timeout can be reported as the
 failure of that migration."""
-_ITS_FAULT: Final = frozenset(
+_MIGRATION_ERRORS: Final = frozenset(
     {
         *("sql-error", "sql-refused", "too-large", "value-not-exact", "internal-error"),
         *("limit-exceeded", "query-timeout", "quota-reached"),
@@ -58,7 +60,7 @@ _NODE: Final = Caller("", key_id=LOCAL, operator=True)
 
 
 class KnownSets:
-    """The sets that the node has sent to this worker."""
+    """The migration sets that the node has sent to this worker."""
 
     def __init__(self) -> None:
         self.of_app: dict[str, tuple[MigrationSet, ...]] = {}
@@ -68,8 +70,8 @@ class KnownSets:
 
     def learn(self, frame: MigrationSets) -> None:
         self.failed = {key for key in self.failed if key[0] != frame.app}
-        if found := sets.decode(frame.sets):
-            self.of_app[frame.app] = found
+        if decoded := sets.decode(frame.sets):
+            self.of_app[frame.app] = decoded
         else:
             self.of_app.pop(frame.app, None)
 
@@ -77,8 +79,9 @@ class KnownSets:
         return sets.set_of(self.of_app.get(app, ()), name)
 
     async def wait(self) -> None:
-        """Wait until the sets are loaded, but for at most :data:`LOADING_S`. If the database that
-        stores them is down, that must not stop all other databases."""
+        """Wait until the node has sent the migration sets, but for at most :data:`LOADING_S`. The
+        limit keeps an outage of the database that stores the sets from stopping all other
+        databases."""
         if not self.loaded.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOADING_S):
@@ -87,8 +90,8 @@ class KnownSets:
 
 
 class SchemaGate:
-    """Brings a database up to the schema of its set before a call runs. ``timeout_s`` is how long
-    SQLite may take for the migration of one database."""
+    """Applies the missing migrations of a database's migration set before a call runs on it.
+    ``timeout_s`` is how long SQLite may take for the migration of one database."""
 
     def __init__(
         self,
@@ -108,55 +111,60 @@ class SchemaGate:
     # The first gateway.
 
     def applies(self, call: Call) -> bool:
-        """Whether a call has to go through :meth:`run`. This check is the only cost for
-        applications that have no migration sets."""
+        """Return whether the call's database may need a migration first, so that the call has to go
+        through :meth:`run`. This check is the only cost for applications that have no migration
+        sets."""
         known = self._known
-        in_question = call.caller.app in known.of_app or not known.loaded.is_set()
-        return in_question and call.migrates
+        may_have_sets = call.caller.app in known.of_app or not known.loaded.is_set()
+        return may_have_sets and call.migrates
 
     def target(self, call: Call, name: str) -> int:
-        """Return the number of the schema that a new database of this name would get."""
-        found = self._known.of(call.app, name)
-        return found.target if call.migrates and found is not None else 0
+        """Return the number of the last migration that a new database of this name would get, or 0
+        if it would get none."""
+        migration_set = self._known.of(call.app, name)
+        return migration_set.target if call.migrates and migration_set is not None else 0
 
     def first_migration(self, call: Call, name: str) -> Statement | None:
         """Return the statement that would give a new database of this name its tables, if any."""
-        found = self._known.of(call.app, name)
-        if found is None or not self.target(call, name):
+        migration_set = self._known.of(call.app, name)
+        if migration_set is None or not self.target(call, name):
             return None
-        return found.plan.statement(found.target, f"{call.app}/{name}")
+        return migration_set.plan.statement(migration_set.target, f"{call.app}/{name}")
 
     async def run(
         self, call: Call, request: Request, attempt: Callable[[Call, Request], Awaitable[Outcome]]
     ) -> Outcome:
-        """Run ``attempt`` and return its result. If the database is behind its set, migrate it and
-        run ``attempt`` again. Raises :class:`ApiError`."""
+        """Run ``attempt`` and return its result. If it fails because the database lacks a migration
+        of its set, migrate the database and run ``attempt`` again. Raises :class:`ApiError`."""
         await self._known.wait()
         name = request.database
-        if (found := self._known.of(call.app, name)) is None:
+        if (migration_set := self._known.of(call.app, name)) is None:
             return await attempt(call, request)
 
         def needing(number: int) -> Call:
             number = max(number, call.schema)
-            return replace(call, schema=number, schema_digest=found.plan.digest(number))
+            return replace(call, schema=number, schema_digest=migration_set.plan.digest(number))
 
         has_failed = (call.app, name) in self._known.failed or (
-            name in found.final and await self._has_failed_finally(call, name, found)
+            name in migration_set.final
+            and await self._has_failed_finally(call, name, migration_set)
         )
-        if not found.target or has_failed:
+        if not migration_set.target or has_failed:
             return await attempt(needing(0), request)
         try:
-            return await attempt(needing(found.target), request)
+            return await attempt(needing(migration_set.target), request)
         except ApiError as problem:
             if problem.type != BEHIND:
                 raise
-        migrated = await self._shared(call, name, found.target)
+        migrated = await self._await_migration(call, name, migration_set.target)
         return await attempt(needing(migrated.number), request)
 
-    async def _has_failed_finally(self, call: Call, name: str, of_set: MigrationSet) -> bool:
-        """Return whether the failure that the set lists under this name forbids another attempt.
-        This does not wake the database. Raises :class:`ApiError`."""
-        if of_set.failures[name].number > of_set.target:
+    async def _has_failed_finally(self, call: Call, name: str, migration_set: MigrationSet) -> bool:
+        """Return whether the failed migration that the set records for ``name`` still applies, so
+        that no client's call may try it again. It does not if the database was since replaced or
+        restored, or if that migration is not required yet. This wakes nothing. Raises
+        :class:`ApiError`."""
+        if migration_set.failures[name].number > migration_set.target:
             return False
         try:
             database = await self._queues.describe(call.app, name, call.deadline)
@@ -164,11 +172,11 @@ class SchemaGate:
             if problem.type != "no-such-database":
                 raise
             return False
-        return (database.incarnation, database.restored) == of_set.final[name]
+        return (database.incarnation, database.restored) == migration_set.final[name]
 
-    async def _shared(self, call: Call, name: str, number: int) -> Migrated:
-        """Wait for the database's migration, and start it if necessary. All calls share one task,
-        which may outlast them."""
+    async def _await_migration(self, call: Call, name: str, number: int) -> Migrated:
+        """Wait until the database is migrated to schema ``number``, and start that migration if it
+        is not running. All waiting calls share one task, which goes on even if they time out."""
         key = (call.app, name, number, call.caller.incarnation)
         if (task := self._running.get(key)) is None:
             task = self._running[key] = asyncio.create_task(self._on_demand(call, name, number))
@@ -177,7 +185,8 @@ class SchemaGate:
         if not task.done():
             raise ApiError(BEHIND, f"the database is being migrated to schema {number}: retry")
         if isinstance(problem := task.exception(), ApiError):
-            raise evolve(problem, may_have_committed=False)  # the client's statement has not run
+            # The doubt concerns the migration. The client's own statement has not run.
+            raise evolve(problem, may_have_committed=False)
         return task.result()
 
     async def _on_demand(self, call: Call, name: str, number: int) -> Migrated:
@@ -186,14 +195,16 @@ class SchemaGate:
         migration."""
         loop = asyncio.get_running_loop()
         caller = Caller(call.app, incarnation=call.caller.incarnation)
-        own = Call(caller, call.request_id, "", b"", self._timeout_s, loop.time() + self._timeout_s)
-        result = await self.migrate(own, Migrate(name, number))
+        own_call = Call(
+            caller, call.request_id, "", b"", self._timeout_s, loop.time() + self._timeout_s
+        )
+        result = await self.migrate(own_call, Migrate(name, number))
         if result.fault is not None:
             failure = msgspec.json.encode(
                 MigrationFailed(app=call.app, name=name, fault=result.fault)
             )
-            report = replace(own, caller=_NODE).with_timeout(LOADING_S, loop.time())
-            with suppress(ApiError):  # the next try reports it again
+            report = replace(own_call, caller=_NODE).with_timeout(LOADING_S, loop.time())
+            with suppress(ApiError):  # The next attempt reports the failure again.
                 await self._queues.operate(FAILED, report, failure)
             self._known.failed.add((call.app, name))
             loop.call_later(RETRY_S, lambda: self._known.failed.discard((call.app, name)))
@@ -216,7 +227,7 @@ class SchemaGate:
         # Run one migration at a time. A repeated migration would change nothing, but an undo would
         # mistake it for the original one.
         async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
-            # The wait for a wake, or for another attempt, does not count.
+            # Restart the timeout, so that waiting for a wake or for this lock does not use it up.
             call.report_progress(asyncio.get_running_loop().time())
             return await self._apply(call, local, permit, wanted)
 
@@ -224,31 +235,34 @@ class SchemaGate:
         """Apply the missing migrations in order. The set is looked up again before each one, so
         that a pause or an undo stops the remaining ones."""
         call = call.with_timeout(call.timeout_s - _MARGIN_S, asyncio.get_running_loop().time())
-        has = 0
-        while (found := self._known.of(call.app, wanted.database)) is not None:
-            plan = found.plan
-            last = min(wanted.number, found.allowed)
-            # A new database gets many migrations in one commit. That commit stops at `previous`,
-            # because an undo needs a position after that migration.
-            number = max(has + 1, min(found.previous, last))
+        reached = 0
+        while (migration_set := self._known.of(call.app, wanted.database)) is not None:
+            plan = migration_set.plan
+            last = min(wanted.number, migration_set.allowed)
+            # All migrations up to `previous`, the schema before the last push, share one commit.
+            # Later ones get their own commits, because an undo has to restore the state right after
+            # `previous`.
+            number = max(reached + 1, min(migration_set.previous, last))
             if number > last or plan.at(number) is None:
                 break
-            if not await self._has(call, local, permit, (number, plan.digest(number))):
+            if not await self._has_schema(call, local, permit, (number, plan.digest(number))):
                 request = Request([plan.statement(number, f"{call.app}/{wanted.database}")])
                 try:
                     error = (await local.writer.submit(call, permit, request, alone=True)).error
                 except ApiError as problem:
-                    if problem.type not in _ITS_FAULT or problem.may_have_committed:
+                    if problem.type not in _MIGRATION_ERRORS or problem.may_have_committed:
                         raise
-                    return Migrated(has, Fault(problem.type, number, problem.code))
-                if error is not None and error.type not in _ITS_FAULT:
+                    return Migrated(reached, Fault(problem.type, number, problem.code))
+                if error is not None and error.type not in _MIGRATION_ERRORS:
                     raise ApiError(error.type, error.detail)
                 if error is not None:
-                    return Migrated(has, Fault(error.type, number, error.code))
-            has = number
-        return Migrated(has)
+                    return Migrated(reached, Fault(error.type, number, error.code))
+            reached = number
+        return Migrated(reached)
 
-    async def _has(self, call: Call, local: Local, permit: Permit, schema: tuple[int, str]) -> bool:
+    async def _has_schema(
+        self, call: Call, local: Local, permit: Permit, schema: tuple[int, str]
+    ) -> bool:
         """Whether the database has the schema with this number and digest."""
         name = local.replica.gate.name
         request = Request([Statement("SELECT 1", "select")], schema=schema, database=name)

@@ -5,15 +5,17 @@ hibernates (P35). Only the file that the seal names is read (P34).
 
 - A replica is read only while the node allows it. When the node closes it, its readers are killed,
   their queries take the normal path, and the node learns how many have not exited yet.
-- A reader that survives :data:`GIVEN_UP_S` does not delay the start of the database. Its result is
-  discarded, it holds no lock, and it writes nothing.
-- A replica that was closed for a start can be read again once that has begun. So a read
-  retries briefly, rather than wait for the whole wake.
-- Nothing is read without a lease: the worker would not learn that the database is about to start.
+- A killed reader that has not exited after :data:`GIVEN_UP_S` does not delay the start of the
+  database. Its result is discarded, it holds no lock, and it writes nothing.
+- A replica that was closed because its rqlited is about to start can be read again once the start
+  has begun. So a read retries briefly, rather than wait for the whole wake.
+- Nothing is read after the worker's lease from its node has expired, because the worker would not
+  learn that the database is about to start.
 - A node without a replica names the members that may have one, and the query is forwarded. If
   none is reachable, the node itself tries to wake the database.
 
-Everything else goes to the awake database, also after a damaged file has crashed a reader.
+Any read that cannot be served in this way wakes the database, as does one whose sandbox has crashed
+on a damaged file.
 """
 
 from __future__ import annotations
@@ -40,18 +42,22 @@ from runtime.gateway.routing.limiter import SEALED_READS_PER_CORE, Limiter
 from runtime.gateway.routing.routes import Routes
 
 NEWEST_S: Final = limits.CURRENT_LONGEST / limits.SECOND + 1
-"""How long a query waits for the node's response, for which the node consults the other members.
-The node gives up earlier, so a slow response never makes a read wake its database."""
+"""How long a read waits for the node to confirm with the other members that a sealed replica is
+current. The node's own timeout is shorter, so a slow response never makes a read wake its
+database."""
 GIVEN_UP_S: Final = 0.02
-"""How long a start waits for killed readers. They usually exit within milliseconds, but on a busy
-machine the start must not wait until they are scheduled."""
+"""How long the start of a database's rqlited waits for killed readers of its sealed file to exit.
+They usually take milliseconds, but on a busy machine the start must not wait until they are
+scheduled."""
 RETRY_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
-"""The backoff between requests for a replica whose start is about to begin."""
+"""The pauses in seconds between a read's attempts to get a sealed replica that the node has closed
+briefly, because its rqlited is about to start."""
 FREQUENT_READS: Final = 100
 FREQUENT_WITHIN_S: Final = 60.0
-"""After so many reads within this time, the node is notified that a wake would pay. A wake and its
-hibernation take about as much CPU time as these reads. If a single read woke its database, a node
-with more free slots would only wake more tenants that have already left."""
+"""After ``FREQUENT_READS`` reads of a hibernating database within this time, the worker suggests to
+the node that it wake the database. A wake and the next hibernation take about as much CPU time as
+these reads. If a single read woke its database, a node with more free slots would only wake more
+tenants that have already left."""
 
 _Name = tuple[str, str]
 
@@ -67,19 +73,20 @@ class _Check:
 
 @define(eq=False)
 class _Reading:
-    """One reader, and the query that waits for it."""
+    """A read that is running on a sealed replica."""
 
     incarnation: str
     result: asyncio.Task[Reply | None]
     """The task of the read. Cancelling it ends the process, and it is done when the process has
     closed the file."""
     void: asyncio.Future[SealedReplica]
-    """Done when the replica was closed, with the message that closed it."""
+    """A future that completes if the node closes the replica during the read, which invalidates the
+    read. Its result is the node's message."""
 
 
 @define(eq=False)
 class _Tally:
-    """The reads of one sealed replica since the time ``began``."""
+    """The number of reads of one sealed replica since the monotonic time ``began``."""
 
     began: float
     reads: int = 0
@@ -87,20 +94,24 @@ class _Tally:
 
 @define(eq=False)
 class SealedReader:
-    """All sealed replicas that one worker may read."""
+    """Serves one worker's reads of hibernating databases from their sealed replicas, without waking
+    them."""
 
     config: WorkerConfig
     gates: Gates
     routes: Routes
-    """Receives the nodes that may have a replica, when this node has none."""
+    """The cache of routes. If this node has no replica of a database, the gateways of its members
+    are stored here, so that the read is forwarded."""
     send: Callable[[ReadSealed | SealedReadServed | SealedAck], None]
     """Queues a frame for the node."""
     _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
-    """Incarnation → the message that closed its replica, as long as readers are in it."""
+    """For each incarnation whose sealed replica was closed while reads were running, the node's
+    message that closed it. It is acknowledged again, and removed, when the last read has ended."""
     _checks: dict[_Name, _Check] = field(factory=dict[_Name, _Check], init=False)
     _readings: set[_Reading] = field(factory=set[_Reading], init=False)
     _tallies: dict[str, _Tally] = field(factory=dict[str, _Tally], init=False)
-    """Incarnation → its recent reads during this sleep, of which the node has not been notified."""
+    """For each hibernating incarnation, the count of its recent reads. The count starts again when
+    the node is notified that the database is read often."""
     _limiter: Limiter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -109,11 +120,13 @@ class SealedReader:
     # Messages from the node.
 
     def learn(self, replica: SealedReplica) -> None:
-        """Apply the node's frame about a sealed replica, and acknowledge a close."""
+        """Handle the node's frame about a sealed replica. The frame either closes the replica,
+        which is acknowledged, or responds to this worker's request to read it."""
         name = (replica.app, replica.name)
         if replica.incarnation and not replica.open:
-            # A close is no response. If it ended a check, the response to that check would be taken
-            # for the next one, whose query may have arrived after a write (P35).
+            # A frame that closes a replica is not the response to a check. If it ended the pending
+            # check, the real response would be taken for that of the next check, whose query may
+            # have arrived after a write (P35).
             self._close(replica)
             return
         if replica.hops:
@@ -126,15 +139,15 @@ class SealedReader:
 
     def _close(self, replica: SealedReplica) -> None:
         self._tallies.pop(replica.incarnation, None)
-        inside = [other for other in self._readings if other.incarnation == replica.incarnation]
-        for reading in inside:
+        running = [other for other in self._readings if other.incarnation == replica.incarnation]
+        for reading in running:
             reading.result.cancel()
             if not reading.void.done():
                 reading.void.set_result(replica)
-        if inside:
+        if running:
             self._closed[replica.incarnation] = replica
-            asyncio.get_running_loop().call_later(GIVEN_UP_S, self._give_up, inside)
-        self._acknowledge(replica, len(inside))
+            asyncio.get_running_loop().call_later(GIVEN_UP_S, self._give_up, running)
+        self._acknowledge(replica, len(running))
 
     def _acknowledge(self, replica: SealedReplica, in_flight: int) -> None:
         self.send(
@@ -224,8 +237,9 @@ class SealedReader:
         return None
 
     async def whole(self, call: Call, name: str, *, as_sql: bool) -> BinaryIO | None:
-        """Return an open file with the newest rows of the database, or None if the database has to
-        wake."""
+        """Export a hibernating database from its sealed replica, as a SQLite file or, with
+        ``as_sql``, as a SQL dump. Returns the open file, or None if the export has to use the awake
+        database."""
         replica = await self._newest(call, name)
         if replica is None or not call.caller.reaches(replica.incarnation):
             return None
@@ -233,7 +247,9 @@ class SealedReader:
 
     def _finished(self, reading: _Reading, done: asyncio.Task[Reply | None]) -> None:
         if not done.cancelled():
-            done.exception()  # mark it as seen: the client has got it, or has left
+            # Retrieve the exception, so that asyncio does not log it. The client has got it, or has
+            # left.
+            done.exception()
         self._ended(reading)
 
     def _count_read(self, incarnation: str) -> None:
@@ -253,7 +269,7 @@ class SealedReader:
         it. Otherwise a later check would take that response, and could miss a write."""
         key = (call.app, name)
         clock = asyncio.get_running_loop().time
-        came = clock()
+        arrived = clock()
         pauses = iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
             return None
@@ -268,7 +284,7 @@ class SealedReader:
                 if clock() >= call.deadline:
                     raise ApiError("query-timeout", call.too_late)
                 return None
-            if check.sent_at >= came:
+            if check.sent_at >= arrived:
                 replica = check.answer.result()
                 if not replica.retry or (pause := next(pauses, None)) is None:
                     return replica if replica.open else None
@@ -279,8 +295,9 @@ class SealedReader:
 async def _while_sealed(
     replica: SealedReplica, run: Callable[[Source], Coroutine[Any, Any, Reply]]
 ) -> Reply | None:
-    """Call ``run`` on the replica's file. Return None if the file cannot be read, or if it differs
-    from what the clean stop left, before or after the read."""
+    """Call ``run`` on a sealed replica's file, and return the reply. Return None if the file cannot
+    be read, or if a check before or after the read finds that it has changed since it was
+    sealed."""
     if not is_sealed(replica.path, replica.stat):
         return None
     try:
@@ -297,8 +314,9 @@ async def _while_sealed(
 
 
 async def exported(replica: SealedReplica, *, as_sql: bool = False) -> BinaryIO | None:
-    """Open a sealed replica for an export. Return None if the export has to use the awake database,
-    for example because it has started meanwhile. The start never waits for this function."""
+    """Export a sealed replica, and return the open file. Return None if the export has to use the
+    awake database, for example because its rqlited has started meanwhile. That start never waits
+    for the export."""
     try:
         file = await files.exported([replica.path], as_sql=as_sql)
     except ApiError:

@@ -2,13 +2,13 @@
 
 - A session lives in the worker that has its database's writer. Its token names node and worker, so
   every gateway can find it. It has its own sandbox, and keeps its database awake.
-- It answers only the key or token that has opened it. The id names that credential, so this also
-  holds for its stored outcomes, and after its node has died.
+- It accepts only the API key or access token that has opened it. The session's id contains a digest
+  of that credential, so this also holds for its stored outcomes, and after its node has died.
 - It takes the write lock at its first write, and holds it until its transaction ends. If it idles
   for :data:`HOLDING_S` while others wait for the lock, it is rolled back.
-- Steps are idempotent: the last response is kept, and a commit stores a key in its batch. Before a
-  session is reported as lost, that key is stored as failed, so a session that is only partitioned
-  cannot commit afterwards.
+- Each request of a session is a numbered *step*. Steps are idempotent: the last response is kept,
+  and a commit stores an idempotency key in its batch. Before a session is reported as lost, that
+  key is stored as failed, so a session that is only partitioned cannot commit afterwards.
 """
 
 from __future__ import annotations
@@ -53,21 +53,24 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 
 HOLDING_S: Final = 5.0
+"""How long a transaction that holds the write lock may be idle while others wait for the lock."""
 IDLE_S: Final = 30.0
-"""How long a transaction may be idle."""
+"""How long an open transaction may wait for its client's next request before it is rolled back."""
 LONG_S: Final = 300.0
-"""How long a transaction may hold the write lock, and how long a session without a transaction, or
-with a cursor, may be idle."""
+"""The longest time for which a transaction may hold the write lock. This is also the idle timeout
+of a session that has no transaction, or has an open cursor."""
 GONE: Final = "transaction-gone"
 _POLL_S: Final = 0.25
 _ENDED: Final = 10_000
 """A worker remembers the outcome of this many ended sessions."""
 _ENDED_BYTES: Final = 4096
+"""An ended session keeps its last outcome only if that has at most this many bytes."""
 _WINDOW: Final = 16
-"""The minimum number of a step's statements that are sent to its sandbox at a time."""
+"""The statements of one request are sent to the session's sandbox in slices. A slice has at least
+this many statements, if so many are left."""
 _UNLISTED: Final = lexer.READS | {"savepoint", "release"}
-"""The history leaves out a transaction's statements with these verbs. An ORM sends so many that
-they would take the places of the writes, for which an operator searches."""
+"""The verbs of the statements that the history does not list for a transaction. An ORM sends so
+many reads and savepoints that they would crowd out the writes, for which an operator searches."""
 _TOKEN: Final = re.compile(
     r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32}-[0-9a-f]{24})\.([a-z0-9_-]+)"
 )
@@ -85,9 +88,9 @@ class Token:
     worker: str
     """The id of the worker that has the session."""
     id: str
-    """Three parts, joined by hyphens: the time at which the session began (Unix seconds, in hex),
-    :func:`_short` of its incarnation followed by a random number, and the :attr:`Caller.credential`
-    that opened the session."""
+    """The session's unique id. It has three parts, joined by hyphens: the time at which the session
+    began (Unix seconds, in hex), a checksum of the database's incarnation followed by a random
+    number, and a digest of the credential that opened the session."""
     database: str
 
     def __str__(self) -> str:
@@ -95,13 +98,14 @@ class Token:
 
     @classmethod
     def of(cls, database: str, text: str) -> Token:
-        """Read the token of a session of this database. Raises :class:`ApiError`."""
-        if (found := _TOKEN.fullmatch(text)) is None:
+        """Parse the session token ``text``. Raises :class:`ApiError` if it is malformed, or belongs
+        to a database other than ``database``."""
+        if (match := _TOKEN.fullmatch(text)) is None:
             raise ApiError(
                 "bad-request",
                 "the session token is not valid: send the one from the previous response",
             )
-        token = cls(*found.groups())
+        token = cls(*match.groups())
         if token.database != database:
             raise ApiError(
                 "bad-request",
@@ -114,21 +118,22 @@ class Token:
         return int(self.id.partition("-")[0], 16)
 
     def is_of(self, incarnation: str) -> bool:
-        return self.id.partition("-")[2].startswith(_short(incarnation))
+        return self.id.partition("-")[2].startswith(_checksum(incarnation))
 
     @property
     def credential(self) -> str:
         return self.id.rpartition("-")[2]
 
 
-def _short(incarnation: str) -> str:
+def _checksum(incarnation: str) -> str:
     return f"{zlib.crc32(incarnation.encode()):08x}"
 
 
 @define(eq=False)
 class Session:
-    """One session. After its end it is kept for a while, without its sandbox, permit and lock, so
-    that a repeated step can still be answered."""
+    """One session. After it has ended and released its sandbox, gate permit and write lock, the
+    object is kept for a while, so that a client that repeats its last request still gets the
+    response."""
 
     token: Token
     app: str
@@ -137,27 +142,37 @@ class Session:
     sandbox: Sandbox | None
     """The session's own sandbox, or None once the session has ended."""
     stand_in: bool
+    """Whether this node is a follower that serves the session in place of the leader's gateway."""
     used: float
+    """The loop time at which the session last answered a step."""
     last: Reply | None = None
-    """The last reply of its sandbox, without outcomes and changes."""
+    """The last reply of the session's sandbox, without its outcomes and changes. It shows whether a
+    transaction or a cursor is open."""
     locked_at: float | None = None
     """The loop time at which the session got the write lock, or None if it does not hold it."""
     written: dict[str, Statement] = field(factory=dict[str, Statement])
-    """The first statements under the write lock, by their texts and without arguments."""
+    """The first statements that the transaction has run under the write lock, which the history
+    will list. They are keyed by their SQL text, and have no arguments."""
     steps: asyncio.Lock = field(factory=asyncio.Lock)
+    """The lock that is held while a step runs."""
     number: int = 0
-    """The number of the last step."""
+    """The number of the session's latest request (step). The client numbers its steps in ascending
+    order."""
     calls: list[Call] = field(factory=list[Call])
-    """The call of the step that is running, and those that have repeated it."""
+    """The call of the step that is running, followed by the calls in which the client has repeated
+    that step. It is empty between steps."""
     texts: int = 0
     """A hash of the last step's statements. A repeated step must match it, because the kept outcome
     would be wrong for other statements."""
     answer: Outcome | ApiError | None = None
-    """The answer to the last step."""
-    because: str = "it has ended"
+    """The outcome or error of the last step, which is sent again if the client repeats that
+    step."""
+    because: str = "the session has ended"
+    """Why the session has ended, as its client is told."""
     timed_out: bool = False
     cancelled: str = ""
-    """Why the session has to end as soon as it is idle, or empty."""
+    """The reason for which the session was cancelled, or an empty string if it was not. A cancelled
+    session ends as soon as no step is running."""
     committed: bool | None = False
     """Whether the last step has committed, or None if that is not known."""
 
@@ -167,6 +182,8 @@ class Session:
 
     @property
     def holds_something(self) -> bool:
+        """Whether the session still needs its sandbox, for a transaction, a cursor or temporary
+        objects."""
         last = self.last
         held = last is not None and (last.in_transaction or last.cursor or last.temporary)
         return held and self.sandbox is not None
@@ -192,7 +209,8 @@ class Sessions:
         self._clock = asyncio.get_running_loop().time
 
     async def execute(self, call: Call, request: Request) -> Outcome:
-        """Run a request that is a step, wherever its session is or has to begin. Raises
+        """Run one request (step) of a session. A first step opens a session in the worker that has
+        the database's writer, and a later one goes to the worker that has its session. Raises
         :class:`ApiError`."""
         assert request.step is not None
         if request.step.session:
@@ -205,26 +223,28 @@ class Sessions:
         assert request.step is not None
         name = request.database
         sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
-        unique = f"{_short(permit.incarnation)}{randomness.name(12)}"
+        unique = f"{_checksum(permit.incarnation)}{randomness.name(12)}"
         id_ = f"{int(clock.now()):x}-{unique}-{call.caller.credential}"
         token = Token(self._config.peer, self._worker_id, id_, name)
-        own = self._services.gates.again(permit)
+        own_permit = self._services.gates.again(permit)
         now = self._clock()
-        session = Session(token, call.app, local, own, sandbox, call.stand_in, now)
+        session = Session(token, call.app, local, own_permit, sandbox, call.stand_in, now)
         self._open[token] = session
         try:
             async with session.steps:
                 session.number = request.step.number
                 session.texts = request.texts()
                 outcome = await self._step(call, session, request, request.step)
-                self._answered(session, outcome)
+                self._keep_answer(session, outcome)
                 return outcome
         except BaseException:
             self.end(session)
             raise
 
-    def end(self, session: Session, because: str = "it has ended") -> None:
-        """Roll back what is open, and give back all that the session holds."""
+    def end(self, session: Session, because: str = "the session has ended") -> None:
+        """End a session: roll back its open transaction, and release its write lock, sandbox and
+        gate permit. ``because`` is the reason that a later step is told. Ending it again does
+        nothing."""
         sandbox, session.sandbox = session.sandbox, None
         if sandbox is None:
             return
@@ -233,9 +253,9 @@ class Sessions:
         self._services.sandboxes.release(sandbox)
         self._services.gates.leave(session.permit)
         self._ended[session.token] = self._open.pop(session.token)
-        self._answered(session, session.answer)
+        self._keep_answer(session, session.answer)
 
-    def _answered(self, session: Session, answer: Outcome | ApiError | None) -> None:
+    def _keep_answer(self, session: Session, answer: Outcome | ApiError | None) -> None:
         """Keep the answer to the session's last step, in case the client repeats that step. An
         ended session does not keep a large answer."""
         large = session.sandbox is None and isinstance(answer, Outcome) and _is_large(answer)
@@ -251,7 +271,8 @@ class Sessions:
     # Steps.
 
     async def _step(self, call: Call, session: Session, request: Request, step: Step) -> Outcome:
-        """Run statements, and replicate what they commit. ``request.key`` is stored with that.
+        """Run the statements of one step, and replicate what they commit. The idempotency key
+        ``request.key`` is stored in the same batch.
 
         An error that the session survives is in the outcome. Otherwise the session ends, and this
         raises :class:`ApiError`; or :class:`Retry`, if nothing of the step has happened."""
@@ -260,12 +281,15 @@ class Sessions:
         session.committed = False
         session.calls = [call]
         try:
-            await self._statements(call, session, request, outcome)
+            await self._run_statements(call, session, request, outcome)
         except BaseException as error:
             problem = error.problem if isinstance(error, Retry) else error
             if isinstance(error, Crashed):
                 problem = error.problem(call)
-            self.end(session, problem.detail if isinstance(problem, ApiError) else "it has failed")
+            self.end(
+                session,
+                problem.detail if isinstance(problem, ApiError) else "the session has failed",
+            )
             if not isinstance(problem, ApiError) or problem.may_have_committed:
                 session.committed = None
                 raise
@@ -282,7 +306,7 @@ class Sessions:
         outcome.nonce = step.nonce
         return outcome
 
-    async def _statements(
+    async def _run_statements(
         self, call: Call, session: Session, request: Request, outcome: Outcome
     ) -> None:
         writer = session.local.writer
@@ -295,7 +319,7 @@ class Sessions:
         while outcome.error is None:
             fetch = request.fetch if len(rest) <= window else 0
             part = msgspec.structs.replace(request, statements=rest[:window], key=key, fetch=fetch)
-            reply = await self._run(call, session, part)
+            reply = await self._run_in_sandbox(call, session, part)
             (ran,) = reply.outcomes
             if ran.stored is not None:
                 raise ApiError(
@@ -326,19 +350,19 @@ class Sessions:
             if session.locked_at is not None and not reply.in_transaction:
                 rolled_back = not reply.changes and bool(done) and done[-1].verb == "rollback"
                 if reply.status == "done" and not rolled_back:
-                    whole = not rest or outcome.error is not None
-                    result = outcome if whole else Outcome(error=_INTERRUPTED)
+                    is_complete = not rest or outcome.error is not None
+                    result = outcome if is_complete else Outcome(error=_INTERRUPTED)
                     keys = [writer.key(request.key, "", result)] if request.key else []
                     # The statement that commits has succeeded only when its batch has.
                     last = [outcome.results.pop()] if done and outcome.error is None else []
                     effect = effect_of(reply, 0)
-                    about = origin(call, [*session.written.values()], effect)
+                    description = origin(call, [*session.written.values()], effect)
                     await writer.commit(
                         call,
                         session.permit,
                         reply.changes,
                         keys,
-                        [about],
+                        [description],
                         effect=effect,
                         waiting=session.calls,
                     )
@@ -349,7 +373,7 @@ class Sessions:
             if not rest:
                 return
 
-    async def _run(self, call: Call, session: Session, request: Request) -> Reply:
+    async def _run_in_sandbox(self, call: Call, session: Session, request: Request) -> Reply:
         replica = session.local.replica
         permit = session.permit
         sandbox = session.sandbox
@@ -372,14 +396,16 @@ class Sessions:
             reply = replica.unless_damaged(await run(None))
         else:
             # A session may write later, so it has to be on the leader.
-            least = "weak" if request.consistency == "none" else request.consistency
-            batches = await replica.confirm(call, permit, least)
+            consistency = "weak" if request.consistency == "none" else request.consistency
+            batches = await replica.confirm(call, permit, consistency)
             reply = await replica.caught_up(permit, call.deadline, lambda: run(None, batches))
         session.last = msgspec.structs.replace(reply, outcomes=[], changes=None)
         return reply
 
     async def _resume(self, call: Call, request: Request, step: Step) -> Outcome:
-        """Run a later step. If its session is lost, the outcome is the stored one, and is final."""
+        """Run a step of an existing session, on whichever worker has it. If the session is lost,
+        return the step's stored outcome if it has committed, and otherwise make sure that it never
+        can."""
         token = Token.of(request.database, step.session)
         if token.credential != call.caller.credential:
             raise ApiError(
@@ -397,7 +423,7 @@ class Sessions:
             elif token.worker != self._worker_id:
                 return await self._siblings.call(token.worker, call, request)
             elif (session := self._find(call, token)) is not None:
-                if (outcome := await self._in_order(call, session, request, step)) is not None:
+                if (outcome := await self._step_in_order(call, session, request, step)) is not None:
                     return outcome
                 code = "SQLITE_INTERRUPT" if session.timed_out else ""
                 failure = Failure(GONE, session.because, code)
@@ -408,7 +434,7 @@ class Sessions:
         except ApiError as problem:
             if problem.type == "may-have-committed":
                 call.doubt.exists = True
-            elif problem.type != "no-such-database":  # every node answers that in the same way
+            elif problem.type != "no-such-database":  # Every node would respond with this error.
                 raise
         outcome = Outcome(error=failure)
         if call.caller.may("write"):
@@ -421,10 +447,11 @@ class Sessions:
 
     def _find(self, call: Call, token: Token) -> Session | None:
         session = self._open.get(token) or self._ended.get(token)
-        # An operator's key acts for any application.
+        # The credential alone does not identify the application, because an operator's key acts for
+        # any application.
         return session if session is not None and session.app == call.app else None
 
-    async def _in_order(
+    async def _step_in_order(
         self, call: Call, session: Session, request: Request, step: Step
     ) -> Outcome | None:
         """Run a step after all earlier ones, and return its outcome. A repeated step gets the kept
@@ -439,7 +466,9 @@ class Sessions:
                     await session.steps.acquire()
                 break
             except TimeoutError:
-                if call.deadline == deadline:  # Otherwise the step that it repeats has progressed.
+                # The deadline moves when the step that this call repeats makes progress. Keep
+                # waiting then.
+                if call.deadline == deadline:
                     raise ApiError("query-timeout", call.too_late, call.writes) from None
         try:
             if number < session.number:
@@ -477,7 +506,7 @@ class Sessions:
                 raise session.answer
             return session.answer
         finally:
-            self._answered(session, session.answer)
+            self._keep_answer(session, session.answer)
             session.steps.release()
 
     async def _resolve(self, call: Call, token: Token, lost: Request) -> Outcome:
@@ -488,7 +517,8 @@ class Sessions:
             raise ApiError(
                 GONE, "the transaction's outcome is no longer stored: check the data", call.writes
             )
-        # The step may have committed before a revocation, and `unauthorized` would deny that.
+        # Do not check the credential again. The step may have committed before its key was revoked,
+        # and `unauthorized` would tell the client that it has not.
         caller = call.caller.unchecked()
         resolving = msgspec.structs.replace(
             call, caller=caller, once=True, creates=False, settling=True
@@ -501,11 +531,14 @@ class Sessions:
                 # back.
                 detail = "the database was dropped, so the transaction's outcome is unknown"
                 raise ApiError(GONE, detail, call.writes) from None
-            # A client that sends a commit may have sent one before.
+            # This call may be the repetition of a commit that has succeeded.
             doubt = call.writes and (problem.may_have_committed or problem.status >= 500)
             raise evolve(problem, may_have_committed=doubt) from None
 
     async def _fence(self, call: Call, lost: Request, local: Local, permit: Permit) -> Outcome:
+        """Submit ``lost`` to the database's writer, which returns the outcome that is stored under
+        the step's key, or stores a failure there. If the session is idle in this worker, it is
+        ended first."""
         assert lost.step is not None
         token = Token.of(lost.database, lost.step.session)
         if not token.is_of(permit.incarnation):
@@ -539,8 +572,8 @@ class Sessions:
                 session.cancelled = because
 
     def has_old_snapshot(self, file: str) -> bool:
-        """Whether a session may read an older state than the newest of the database at this
-        path."""
+        """Return whether some session may still be reading an old snapshot of the database with the
+        path ``file``."""
         return any(
             session.local.replica.gate.file == file
             and session.locked_at is None
@@ -560,6 +593,7 @@ class Sessions:
                     self.end(session, because)
 
     def _overdue(self, session: Session) -> str | None:
+        """Return the reason why an idle session has to end now, or None if it may go on."""
         now = self._clock()
         last = session.last
         if session.sandbox is not None and (problem := session.sandbox.account.problem):

@@ -1,9 +1,10 @@
 """How the workers of one node reach each other.
 
 A session lives in one worker, and so does the writer of a database, but a request may reach any of
-them. So a worker listens on a socket without a file for each of these. Only one process can bind a
-name, and the kernel frees it when that process ends: this is the lock that chooses the writer.
-Both sides check that the other one is a process of the same user.
+them. So a worker listens on one abstract Unix socket (which has a name but no file) for its
+sessions, and on one for each database that it writes. Only one process can bind a name, and the
+kernel frees it when that process ends: this is the lock that chooses the writer. Both sides check
+that the other one is a process of the same user.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from runtime.gateway.routing.link import Answer, IncomingLink, Link, interrupted
 _CREDENTIALS: Final = struct.Struct("3i")
 _BACKLOG: Final = 4096
 _GREETING_S: Final = 10.0
-"""The timeout for another worker's greeting. A worker that is stalled for half this long loses its
-lease, and the node replaces it."""
+"""How long a new link waits for the other worker's greeting. That is enough, because the node
+replaces a worker that is stalled for half this time."""
 _PEER: Final = "another worker of this gateway"
 
 
@@ -34,10 +35,10 @@ def _address(name: str) -> str:
     return f"\0torpor-{name}"
 
 
-def _check(connection: socket.socket) -> None:
+def _check_same_user(connection: socket.socket) -> None:
     """Raise PermissionError if the other end is a process of another user."""
-    found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    if _CREDENTIALS.unpack(found)[1] != os.getuid():
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    if _CREDENTIALS.unpack(credentials)[1] != os.getuid():
         raise PermissionError("a process of another user")
 
 
@@ -48,7 +49,7 @@ async def _connect(name: str, link: Link) -> None:
         ours.setblocking(False)
         # Connecting to a Unix socket succeeds or fails at once, so there is nothing to await.
         ours.connect(_address(name))
-        _check(ours)
+        _check_same_user(ours)
     except OSError:
         ours.close()
         raise
@@ -64,12 +65,14 @@ class Siblings:
         self._loop = asyncio.get_running_loop()
         self._listeners: dict[str, socket.socket] = {}
         self._incoming: dict[IncomingLink, str] = {}
-        """The incoming links, each with the name under which it was accepted."""
+        """The links from other workers, each with the name of the socket on which it was
+        accepted."""
         self._links: dict[str, Link] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     def claim(self, name: str) -> bool:
-        """Listen under this name from now on. Return False if another worker has the name."""
+        """Bind the abstract Unix socket ``name``, and accept other workers' calls on it. Return
+        True if this worker has the name now, and False if another worker has it."""
         if name in self._listeners:
             return True
         if (link := self._links.get(name)) is not None and link.usable:
@@ -87,7 +90,8 @@ class Siblings:
         return True
 
     def release(self, name: str) -> None:
-        """Stop listening under this name. Calls that are on their way are still answered."""
+        """Close the socket ``name``, so that another worker can bind it. Calls that are on their
+        way are still answered."""
         if (listener := self._listeners.pop(name, None)) is not None:
             self._loop.remove_reader(listener.fileno())
             listener.close()
@@ -96,8 +100,8 @@ class Siblings:
                     link.leave()
 
     async def end(self) -> None:
-        """Release all names, and wait until the other workers have their results and have closed
-        their links."""
+        """Close all listening sockets, and wait until the other workers have their results and have
+        closed their links."""
         for name in [*self._listeners]:
             self.release(name)
         if self._tasks:
@@ -113,7 +117,7 @@ class Siblings:
     async def _serve(self, name: str, connection: socket.socket) -> None:
         link = IncomingLink(self._answer, self._tasks)
         try:
-            _check(connection)
+            _check_same_user(connection)
             await self._loop.connect_accepted_socket(lambda: link, connection)
         except OSError:
             connection.close()
@@ -125,8 +129,9 @@ class Siblings:
         del self._incoming[link]
 
     async def call(self, name: str, call: Call, work: Work) -> Any:
-        """Send a call to the worker with this name, and return its result. Raises :class:`Retry` if
-        there is no such worker or its node does not lead, and otherwise :class:`ApiError`."""
+        """Send a call to the worker that listens on the socket ``name``, and return its result.
+        Raises :class:`Retry` if the call may be tried again, as when there is no such worker or
+        this node does not lead the database, and :class:`ApiError` for other errors."""
         if (link := self._links.get(name)) is None or not link.usable:
             self._links = {known: link for known, link in self._links.items() if link.usable}
             link = self._links[name] = Link(

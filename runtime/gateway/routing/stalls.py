@@ -9,8 +9,9 @@ although other members could serve them in milliseconds.
   While the node lags, rqlited gets more time too.
 - Nothing is abandoned unless another member is live, or this worker has lost its lease. A node that
   hangs does not resume a paused rqlited, so its clients have to go elsewhere.
-- Then reads and keyed writes go to the others, and other writes are in doubt. New queries go
-  to the others until rqlited answers a probe or is restarted.
+- When requests are abandoned, reads and writes with an idempotency key go to other members. The
+  outcome of any other write is unknown. New queries go to the others until rqlited answers a probe
+  or is restarted.
 """
 
 from __future__ import annotations
@@ -25,15 +26,18 @@ from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing.queues import Queues
 
 SLOW_S: Final = 0.25
-"""A query that has waited this long triggers a probe. Also the interval between probes."""
+"""rqlited is probed once a query has waited this long for it. This is also the interval between
+probes."""
 STALL_S: Final = 1.0
-"""A process that does not answer a probe for this long is stalled. With ten long statements, on a
-machine overloaded sevenfold, it needed 0.3 s at most."""
+"""An rqlited that does not answer a probe for this long counts as stalled. A healthy one needed at
+most 0.3 s, even with ten long statements on a machine that was overloaded sevenfold."""
 _STEP_S: Final = 0.1
 AGAIN_S: Final = 1.0
-"""The interval between requests to the node for other members."""
+"""While an rqlited is stalled, the worker asks the node at this interval whether other members can
+serve its database."""
 PROBE: Final = "/readyz?noleader"
-"""rqlited answers this as soon as it reads it, without its database or its leader."""
+"""The HTTP path with which rqlited is probed. rqlited answers it at once, without using its
+database or contacting its leader."""
 _PROBE_BYTES: Final = 1 << 16
 
 
@@ -50,26 +54,28 @@ class StallDetector:
         self._clock = asyncio.get_running_loop().time
 
     def poll(self) -> None:
-        """Start probing where queries are overdue. Call this several times a second."""
+        """Start probing each rqlited at which a query has waited for :data:`SLOW_S`. Call this
+        several times a second."""
         for url in self._upstream.unanswered(SLOW_S) - self._monitors.keys():
             if (gate := self._gates.at(url)) is not None:
                 self._monitors[url] = asyncio.create_task(self._monitor(gate))
 
     def renewed(self, url: str) -> None:
-        """Clear the stall of an rqlited that the node has restarted or stopped for good."""
+        """Stop treating the rqlited at ``url`` as stalled, because the node has restarted it or
+        stopped it for good."""
         self._gates.stalled.discard(url)
 
     async def _monitor(self, gate: Gate) -> None:
-        """Probe one rqlited until it has answered its queries."""
+        """Probe one rqlited repeatedly, until it is not stalled and has no overdue query."""
         url = gate.url
         stalled = self._gates.stalled
         try:
             while url in stalled or url in self._upstream.unanswered(SLOW_S):
                 alive = await self._is_alive(gate)
-                now = self._gates.at(url)
+                current_gate = self._gates.at(url)
                 # The stall ends only when the gate is open. Behind a closed gate, rqlited is still
                 # being restarted and does not serve yet.
-                if alive and url in stalled and now is not None and now.open:
+                if alive and url in stalled and current_gate is not None and current_gate.open:
                     stalled.discard(url)
                 await asyncio.sleep(SLOW_S)
         finally:

@@ -3,7 +3,8 @@
 The node then has the leader checked, and starts an election if it is dead
 (``specs/design/hibernation.md#elections``). A check takes several TLS handshakes. With a fixed time
 for "slow", a machine that is merely busy would check all its leaders all the time, and become
-busier. So the time follows that of the calls that succeed, and grows with the lag.
+busier. So the threshold follows the duration of recent successful calls, and grows when the node
+lags.
 
 The first call after a wake is always slow, since it starts a sandbox and a writer. But the start of
 rqlited has just shown that there is a leader, so it counts as a check: a report is deferred, and is
@@ -22,45 +23,53 @@ from runtime.common.channel.lag import Lag
 from runtime.gateway.database.gates import Permit
 
 SUSPECT_AFTER_S: Final = 0.1
-"""A call is slow after this time, or after twice the time of the slowest recent success."""
+"""A call counts as slow after this time, or after twice the duration of the slowest recent
+successful call if that is longer."""
 SUSPECT_BY_S: Final = 1.0
-"""The upper limit of that time, unless the node lags."""
+"""A call always counts as slow after this time, however slow recent calls were, unless the node
+lags."""
 SUSPECT_EVERY_S: Final = 0.5
-"""The minimum interval between two reports about one database, and from its start to the first."""
+"""The minimum interval between two reports of one database's leader as suspect. No report is sent
+for this long after its rqlited has started either."""
 _RECENT_S: Final = 10.0
 _POLL_S: Final = 0.05
 
 
 class Suspicion:
-    """Watches the calls of one worker. ``send`` queues a frame for the node."""
+    """Watches the calls of one worker, and asks the node to check a database's leader when a call
+    is slow. ``send`` queues a frame for the node."""
 
     def __init__(self, send: Callable[[LeaderSuspected], None], lag: Lag) -> None:
         self._lag = lag
         self._send = send
         self._loop = asyncio.get_running_loop()
         self._reported: dict[str, float] = {}
-        """The loop time of the last report, by incarnation."""
-        self._started: dict[str, tuple[int, float]] = {}
-        """The newest run of rqlited, with the loop time at which its gate first opened, by
+        """The loop time at which each database's leader was last reported as suspect, by
         incarnation."""
+        self._started: dict[str, tuple[int, float]] = {}
+        """For each incarnation, the number of its current rqlited process, and the loop time at
+        which that process first admitted queries."""
         self._began: dict[Permit, float] = {}
         """The calls in flight, each with the loop time at which it began."""
         self._watched: dict[Permit, float] = {}
-        """Those of them that have not been reported yet, oldest first."""
+        """The calls in flight for which the leader has not been reported yet, each with the loop
+        time at which it began. The oldest is first."""
         self._timer_is_set = False
         self._slowest_s = 0.0
-        """The duration of the slowest recent success."""
+        """The duration in seconds of the slowest recent successful call."""
         self._slowest_until = 0.0
-        """The loop time until which that success counts."""
+        """The loop time until which the call behind ``_slowest_s`` counts as recent."""
 
     def opened(self, incarnation: str, run: int) -> None:
-        """Note that the gate to this run of rqlited is open. Only the first time counts, because a
-        gate also opens again for reasons that say nothing about the leader."""
+        """Record when the rqlited process with the number ``run`` began to admit queries. Later
+        calls for the same process are ignored, because its gate also reopens for reasons that do
+        not prove that there is a leader."""
         if incarnation not in self._started or self._started[incarnation][0] != run:
             self._started[incarnation] = run, self._loop.time()
 
     def watch(self, permit: Permit) -> None:
-        """Report the leader if this call is slow. All calls share one timer."""
+        """Begin to time the call that holds ``permit``. If it turns out to be slow, its database's
+        leader is reported to the node. All calls share one timer."""
         self._began[permit] = self._watched[permit] = self._loop.time()
         if not self._timer_is_set:
             self._timer_is_set = True
@@ -94,7 +103,8 @@ class Suspicion:
             self._loop.call_later(_POLL_S, self._report_slow_calls)
 
     def report(self, incarnation: str) -> None:
-        """Report the leader of this database, unless it was reported or started a moment ago."""
+        """Ask the node to check this database's leader, unless it was asked, or the local rqlited
+        has started, within the last :data:`SUSPECT_EVERY_S`."""
         now = self._loop.time()
         _, started_at = self._started.get(incarnation, (0, -math.inf))
         if now >= max(started_at, self._reported.get(incarnation, -math.inf)) + SUSPECT_EVERY_S:

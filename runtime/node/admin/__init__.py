@@ -1,10 +1,10 @@
-"""What operators use to manage and to observe a cluster.
+"""The services with which operators manage and observe a cluster.
 
 Start with :mod:`runtime.common.operations.admin`, which declares what they can do. ``feature`` adds
 the handlers to a node.
 
 - ``control`` receives the operations of all features, from the control socket and from the
-  gateway, and notes each change in :mod:`runtime.node.services.audit`. :mod:`torpor.cli.rpc` is
+  gateway, and logs each change in :mod:`runtime.node.services.audit`. :mod:`torpor.cli.rpc` is
   the client of that socket.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
 - ``tenants`` names the databases that use their whole share of a node, and cancels their work.

@@ -24,8 +24,8 @@ KEYS: Final = 10_000
 """How many valid API keys a cluster may have. Revoked and expired ones do not count. Concurrent
 requests may together create a few more."""
 KEYS_OF_APP: Final = KEYS // 10
-"""An application's own keys may create this many valid keys, and must leave as many for
-operators."""
+"""An application can create API keys for itself only while it has fewer valid keys than this. The
+same number of the cluster's :data:`KEYS` is reserved for keys that operators create."""
 KEYS_A_DAY: Final = 2 * KEYS_OF_APP
 """How many keys an application may create on one node in a day. Every key leaves a row for ever, so
 a loop that creates and revokes keys would otherwise fill the memory of all nodes."""
@@ -39,8 +39,9 @@ class Applications(Service):
         self._creations = Rates[str](KEYS_A_DAY / 86400, KEYS_A_DAY, KEYS)
 
     @handles(operations.LIST_APPS)
-    def applications(self, given: OfApp) -> list[dict[str, Any]]:
-        """Each application that has databases or limits. A limit that is not set is None."""
+    def applications(self, arguments: OfApp) -> list[dict[str, Any]]:
+        """List each application that has databases or limits, with its number of databases and its
+        limits. A limit that is not set is None."""
         state = self._node.state
         stored = [limit for limit in state.quotas.values() if limit.kind in _LIMITS]
         limited = {limit.app for limit in stored if limit.value != UNSET}
@@ -51,60 +52,65 @@ class Applications(Service):
                 for kind in _LIMITS
             }
             for app in sorted(limited.union(state.catalog.per_app))
-            if given.app == app or (not given.app and app != SYSTEM_APP)
+            if arguments.app == app or (not arguments.app and app != SYSTEM_APP)
         ]
 
     @handles(operations.SET_LIMITS)
-    async def set_limits(self, given: operations.SetLimits) -> Changed:
-        changed = msgspec.to_builtins(given)
+    async def set_limits(self, arguments: operations.SetLimits) -> Changed:
+        changed = msgspec.to_builtins(arguments)
         values: tuple[tuple[LimitKind, int], ...] = tuple(
             (kind, changed[kind]) for kind in _LIMITS if kind in changed
         )
         if not values:
             raise Rejected("nothing to change: give size, databases or rate", "bad-request")
         return Changed(
-            await self._node.command(lambda number: SetLimits(0, number, given.app, values))
+            await self._node.command(lambda number: SetLimits(0, number, arguments.app, values))
         )
 
     @handles(operations.LIST_KEYS)
-    def keys(self, given: operations.ListKeys) -> Page:
+    def keys(self, arguments: operations.ListKeys) -> Page:
         """Return a page of keys. The cursor is the id of the previous page's last key."""
-        listed = [view for view in views.keys(self._node.state) if given.app in ("", view.app)]
-        if given.cursor:
+        listed = [view for view in views.keys(self._node.state) if arguments.app in ("", view.app)]
+        if arguments.cursor:
             ids = [view.id for view in listed]
-            if given.cursor not in ids:
-                raise Rejected("this node does not know the cursor: list again", "bad-request")
-            del listed[: ids.index(given.cursor) + 1]
+            if arguments.cursor not in ids:
+                raise Rejected(
+                    "this node does not know the cursor: list again from the first page",
+                    "bad-request",
+                )
+            del listed[: ids.index(arguments.cursor) + 1]
         page = listed[:_KEYS_PAGE]
         cursor = page[-1].id if len(page) < len(listed) else ""
         return Page([status.of(view) for view in page], cursor)
 
     @handles(operations.CREATE_KEY)
-    async def create_key(self, given: operations.CreateKey, request: Request) -> operations.NewKey:
+    async def create_key(
+        self, arguments: operations.CreateKey, request: Request
+    ) -> operations.NewKey:
         """Create an API key. The engine gets only the key's digest, so no recording contains its
         text. A caller never chooses the digest, because with the digest of another key it could
         change what that key may do."""
         valid = self._valid_keys()
         if request.caller.scope != "operator":
-            self._check_own_key(request.caller, given.expires, valid)
+            self._check_own_key(request.caller, arguments.expires, valid)
         elif len(valid) >= KEYS:
             raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first")
         text, digest = new_key()
         key_id = id_of(text) or ""
-        facts = (
-            given.app,
-            given.scope,
-            given.expires,
-            given.name,
-            given.databases,
-            given.row_limit,
+        key_fields = (
+            arguments.app,
+            arguments.scope,
+            arguments.expires,
+            arguments.name,
+            arguments.databases,
+            arguments.row_limit,
         )
         detail = await self._node.command(
-            lambda number: CreateKey(0, number, key_id, bytes.fromhex(digest), *facts)
+            lambda number: CreateKey(0, number, key_id, bytes.fromhex(digest), *key_fields)
         )
-        request.audited |= {"id": key_id, "scope": given.scope}
-        shown = msgspec.structs.asdict(given)
-        return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **shown)
+        request.audited |= {"id": key_id, "scope": arguments.scope}
+        requested = msgspec.structs.asdict(arguments)
+        return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **requested)
 
     def _valid_keys(self) -> list[ApiKey]:
         now = clock.now()
@@ -123,7 +129,7 @@ class Applications(Service):
         for key in self._node.state.keys.values():
             if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
                 raise Rejected(
-                    f"a key cannot create one that outlives it: set expires to {key.expires} "
+                    f"a key cannot create a key that outlives it: set expires to {key.expires} "
                     "(Unix seconds) or earlier",
                     "forbidden",
                 )
@@ -134,12 +140,12 @@ class Applications(Service):
             )
 
     @handles(operations.REVOKE_KEY)
-    async def revoke_key(self, given: operations.RevokeKey, request: Request) -> Changed:
+    async def revoke_key(self, arguments: operations.RevokeKey, request: Request) -> Changed:
         """Revoke an API key. The key of another application gets the same error as a key that does
         not exist, so the caller learns nothing about it."""
-        owners = {key.app for key in self._node.state.keys.values() if key.id == given.id}
+        owners = {key.app for key in self._node.state.keys.values() if key.id == arguments.id}
         if request.caller.scope == "operator":
             request.audited.setdefault("app", min(owners, default=""))
-        if given.app and owners != {given.app}:
-            raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here")
-        return Changed(await self._node.command(lambda number: RevokeKey(0, number, given.id)))
+        if arguments.app and owners != {arguments.app}:
+            raise Rejected(f"no key {arguments.id[:64]!r} of {arguments.app} is known here")
+        return Changed(await self._node.command(lambda number: RevokeKey(0, number, arguments.id)))

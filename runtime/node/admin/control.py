@@ -1,9 +1,10 @@
 """Receives the operations of all features, from the control socket and from the gateway's workers.
 It validates, authorizes and audits each, and has its handler run it.
 
-The socket is in the node's data directory. Only the node's own user may open it (mode 0600, in a
-directory that the node owns), and is an operator. Each connection has one request and one answer,
-both bounded. A wrong request gets an answer that names the error, and never harms the node.
+The socket is in the node's data directory. Only the user that runs the node can open it (mode 0600,
+in a directory that the node owns), and that user has an operator's rights. Each connection has one
+request and one answer, with limits on size and time. A wrong request gets an answer that names the
+error, and never harms the node.
 
 A request is one line of JSON, ``{"do": "status"}``; the answer is one line, ``{"ok": …}`` or
 ``{"error": "…", "problem": TYPE}``. A page of a listing also has ``"cursor"``, with which the next
@@ -41,7 +42,7 @@ LINE: Final = max(operation.body_bytes for operation in OPERATIONS.values())
 """The most bytes that a request may have."""
 CONNECTIONS: Final = 32
 READ_S: Final = 30.0
-"""Seconds for a request to arrive."""
+"""Seconds within which a client of the control socket must have sent its whole request."""
 _AUDITED_S: Final = 2.0
 """Seconds for which a response waits until its entry in the audit log has reached the disk."""
 
@@ -55,7 +56,8 @@ class _Pending(NamedTuple):
 
 
 class Control:
-    """The server of the operations. ``respond`` sends a frame to the worker with a number."""
+    """Serves the management operations that arrive on the control socket or from gateway workers.
+    ``respond(worker, frame)`` sends a frame to the worker with that number."""
 
     def __init__(
         self, node: LocalNode, audit: AuditLog, respond: Callable[[int, frames.ToWorker], object]
@@ -67,18 +69,20 @@ class Control:
         """The requests of gateway workers. The channel needs no bound of its own, because each
         worker limits its requests to the node."""
         self._pending: dict[int, _Pending] = {}
-        """Those requests by their numbers, until they are answered."""
+        """The requests of gateway workers that have no response yet, by request number."""
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises OSError when the socket cannot be made."""
         data_dir = self._node.data_dir
         path = data_dir / SOCKET
-        # This node holds the directory's lock, so the process that made the socket has ended.
+        # An existing socket can be deleted safely. This node holds the data directory's lock, so
+        # the process that made that socket has ended.
         path.unlink(missing_ok=True)
         server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             with short(data_dir) as directory:
-                # Bind under a mask: between a bind and a chmod anyone could connect.
+                # Set the socket's mode with the umask. With a chmod after the bind, anyone could
+                # connect in between.
                 mask = os.umask(0o177)
                 try:
                     server.bind(f"{directory}/{SOCKET}")
@@ -108,24 +112,28 @@ class Control:
 
     async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
         try:
-            given = await _line(stream)
-            do = given.pop("do", None)
-            sent_at = given.pop("sent_at", None)
-            operation = OPERATIONS.get(str(do))
+            fields = await _read_request(stream)
+            operation_name = fields.pop("do", None)
+            sent_at = fields.pop("sent_at", None)
+            operation = OPERATIONS.get(str(operation_name))
             if operation is None:
-                raise Rejected(f"{do!r} is not known; there are {', '.join(sorted(OPERATIONS))}")
+                raise Rejected(
+                    f"the operation {operation_name!r} is not known; "
+                    f"there are {', '.join(sorted(OPERATIONS))}"
+                )
             scope.deadline = trio.current_time() + operation.timeout_s
             sent_at = sent_at if isinstance(sent_at, float) else 0.0
-            answer = await self._perform(operation, given, Request(OPERATOR, "", sent_at))
+            answer = await self._perform(operation, fields, Request(OPERATOR, "", sent_at))
             if isinstance(answer, Page):
                 return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
-            return json.dumps({"ok": answer}, default=_plain).encode()
+            return json.dumps({"ok": answer}, default=_struct_to_json).encode()
         except Exception as error:  # noqa: BLE001 (logged there)
             rejected = self._rejection(error)
             return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
 
     def from_gateway(self, frame: frames.Operate | frames.Abandoned | frames.Audited) -> None:
-        """Take a worker's request, its notice that a client has left, or its audit entry."""
+        """Handle a frame from a gateway worker: a request for an operation, a notice that the
+        client of such a request has disconnected, or an entry for the audit log."""
         if isinstance(frame, frames.Operate):
             caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
             request = Request(caller, frame.request_id, frame.sent_at, frame.address)
@@ -139,11 +147,11 @@ class Control:
                     pending.scope.cancel()
         else:
             caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
-            given = msgspec.json.decode(frame.arguments)
+            fields = msgspec.json.decode(frame.arguments)
             self._audit.record(
                 caller,
                 frame.operation,
-                given,
+                fields,
                 frame.outcome,
                 frame.request_id,
                 address=frame.address,
@@ -156,8 +164,8 @@ class Control:
         # No response is needed after the timeout, because the worker has its own deadline.
         with scope, trio.move_on_after(operation.timeout_s):
             try:
-                given = msgspec.json.decode(frame.arguments)
-                answer = await self._perform(operation, given, request)
+                fields = msgspec.json.decode(frame.arguments)
+                answer = await self._perform(operation, fields, request)
                 responses = _in_frames(frame, _body(operation, request.caller, answer))
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
@@ -178,16 +186,16 @@ class Control:
         return Rejected("the node could not answer; see its log", "internal-error")
 
     async def _perform(
-        self, operation: Operation[Any], given: Mapping[str, Any], request: Request
+        self, operation: Operation[Any], fields: Mapping[str, Any], request: Request
     ) -> Any:
         """Validate, authorize, run and audit one request. Raises :class:`Rejected`."""
         target = None
         if operation.access == "database":
-            target = _validated(given, Target)
-            given = {
-                key: value for key, value in given.items() if key not in Target.__struct_fields__
+            target = _validated(fields, Target)
+            fields = {
+                key: value for key, value in fields.items() if key not in Target.__struct_fields__
             }
-        arguments = _validated(given, operation.takes)
+        arguments = _validated(fields, operation.takes)
         if operation.audited is not None:
             request.audited = operation.audited(arguments)
         outcome = "unknown"
@@ -216,23 +224,25 @@ class Control:
                     await self._audit.stored()
 
     def _resolve(self, target: Target, name: str, request: Request) -> None:
-        """Add to the request the database that it is for. Raises :class:`Rejected`."""
-        which = {"app": target.app, "name": name, "incarnation": target.incarnation}
-        request.audited = which | request.audited
+        """Look up the database that the request names, store its record in ``request.resolved``,
+        and add its name to the audit entry. Raises :class:`Rejected`."""
+        database_fields = {"app": target.app, "name": name, "incarnation": target.incarnation}
+        request.audited = database_fields | request.audited
         request.idempotency_key = target.idempotency_key
         request.resolved = self._node.record(target.app, name, target.incarnation)
 
 
-def _validated(given: Mapping[str, Any], kind: type[A]) -> A:
+def _validated(fields: Mapping[str, Any], kind: type[A]) -> A:
     try:
-        return msgspec.convert(given, kind, strict=False)
+        return msgspec.convert(fields, kind, strict=False)
     except msgspec.ValidationError as error:
         raise Rejected(f"the request is not understood: {error}", "bad-request") from None
 
 
 def _body(operation: Operation[Any], caller: Identity, answer: Any) -> bytes:
-    """The body of an HTTP response. Only an operator sees more than the documented members, since
-    the others name nodes, addresses and ports."""
+    """Encode the result of an operation as the JSON body of an HTTP response. A caller who is not
+    an operator gets only the documented fields, because the others reveal nodes, addresses and
+    ports."""
     cursor = None
     if isinstance(answer, Page):
         answer, cursor = answer.rows, answer.cursor or None
@@ -253,13 +263,13 @@ def _in_frames(request: frames.Operate, body: bytes) -> list[frames.Operated]:
     ]
 
 
-def _plain(value: object) -> Any:
+def _struct_to_json(value: object) -> Any:
     if not isinstance(value, msgspec.Struct):
         raise TypeError(f"a {type(value).__name__} has no JSON")
     return msgspec.to_builtins(value)
 
 
-async def _line(stream: trio.SocketStream) -> dict[str, Any]:
+async def _read_request(stream: trio.SocketStream) -> dict[str, Any]:
     data = b""
     while not data.endswith(b"\n"):
         more = await stream.receive_some()

@@ -1,4 +1,5 @@
-"""Whether each database has its replicas, as this node sees it, and what the node consumes.
+"""Computes from this node's view whether each database has all its replicas, and measures the
+node's use of memory, CPU and disk.
 
 The metrics, the console and ``torpor databases`` all count replicas here, so they agree (R62). Only
 a member knows that its own replica is incomplete. The metrics query no other node, so they discount
@@ -31,18 +32,19 @@ it has no quorum."""
 
 
 def cut_off(state: NodeState, now: int) -> set[str]:
-    """The nodes whose replicas miss writes because of a firewall (P78)."""
+    """Return the peer ids of the nodes that are unhealthy because a firewall blocks their Raft
+    traffic, so that their replicas miss writes (P78)."""
     return {view.peer for view in views.peers(state, now) if view.unhealthy == "raft-ports"}
 
 
 def replicas(record: Record, peers: Container[str], apart: Container[str]) -> tuple[int, Health]:
-    """Return how many of a database's replicas are on ``peers``, and the health that follows from
-    that. A node in ``apart`` is cut off from Raft traffic, so it counts only if the database wants
-    a single replica."""
-    able = [
+    """Return how many of a database's replicas are on the nodes ``peers``, and the health that
+    follows from that number. A node in ``apart`` is cut off from Raft traffic, so its replica
+    counts only if the database is meant to have just one."""
+    usable = [
         member.peer for member in record.joined if record.wanted == 1 or member.peer not in apart
     ]
-    count = sum([peer in peers for peer in able])
+    count = sum([peer in peers for peer in usable])
     if count >= record.wanted or record.phase == "quarantined":
         return count, "healthy"
     return count, "degraded" if count >= record.quorum else "unavailable"
@@ -61,7 +63,7 @@ def forgotten(state: NodeState) -> set[str]:
 
 
 def failing(state: NodeState) -> set[str]:
-    """The databases whose rqlited has failed at its last start on this node."""
+    """Return the incarnations whose rqlited failed the last time that this node started it."""
     replicas = (state.replicas[key] for key in state.awake | state.troubled)
     failed = (
         replica for replica in replicas if replica.error and replica.problem == "instance-failed"
@@ -70,29 +72,32 @@ def failing(state: NodeState) -> set[str]:
 
 
 def _unhealthy(state: NodeState, now: int, peers: set[str]) -> dict[Health, set[str]]:
-    """The incarnations that lack replicas, as far as this node knows by itself."""
+    """Return the incarnations that are degraded, and those that are unavailable, if only the
+    replicas on ``peers`` count. No other node is queried."""
     lacking = advice.lacking(state)
     others = peers - {state.config.peer}
     apart = cut_off(state, now)
-    found: dict[Health, set[str]] = {"degraded": set(), "unavailable": set()}
+    by_health: dict[Health, set[str]] = {"degraded": set(), "unavailable": set()}
     for group in state.catalog.groups():
-        here = group.records.keys() & lacking
+        lacking_here = group.records.keys() & lacking
         if (health := replicas(group.example, peers, apart)[1]) != "healthy":
-            found[health] |= group.records.keys() - here
-        if here and (health := replicas(group.example, others, apart)[1]) != "healthy":
-            found[health] |= here
-    return found
+            by_health[health] |= group.records.keys() - lacking_here
+        if lacking_here and (health := replicas(group.example, others, apart)[1]) != "healthy":
+            by_health[health] |= lacking_here
+    return by_health
 
 
 def unfinished(state: NodeState, now: int) -> set[str]:
-    """The databases that lack a replica, or have one on a node that is being decommissioned."""
+    """Return the incarnations that still need a repair or a move: they lack a replica, or have one
+    on a node that is being decommissioned."""
     turn = Turn(state, now)
     staying = {peer for peer in live(state, now) if not maintenance.is_decommissioning(turn, peer)}
     return set[str]().union(*_unhealthy(state, now, staying).values())
 
 
 def of_cluster(state: NodeState, now: int) -> dict[str, Any]:
-    """What the metrics show of the engine."""
+    """Return the metrics that come from the engine's state, by name: the counts of databases,
+    replicas, repairs and peers."""
     peers = live(state, now)
     phases = {phase: size_of(state.catalog.groups(phase)) for phase in get_args(Phase)}
     healths = {health: len(keys) for health, keys in _unhealthy(state, now, peers).items()}
@@ -122,7 +127,8 @@ def of_cluster(state: NodeState, now: int) -> dict[str, Any]:
 
 @define
 class Consumption:
-    """What the node and its rqlited processes take from the machine."""
+    """Measures the CPU time of the node and its rqlited processes, the memory of those processes,
+    and the free disk space."""
 
     data_dir: Path
     rqliteds: Callable[[], Mapping[str, Resources]]
@@ -130,6 +136,7 @@ class Consumption:
     _seen: dict[str, float] = Factory(dict[str, float])
     """The CPU seconds of each rqlited at the last sample, by incarnation."""
     _cpu: float = 0.0
+    """The total CPU seconds of all rqlited processes so far, including those that have ended."""
 
     def sample(self) -> dict[str, float]:
         """Measure the node's use of memory, CPU and disk for the metrics. The CPU time never falls,

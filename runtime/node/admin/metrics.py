@@ -1,7 +1,7 @@
 """Starts the process that serves the metrics, when somebody first connects.
 
-Whoever reaches this port never talks to the node's own process. So no flood and no fault there
-holds up a database, and metrics that nobody requests cost nothing.
+A client of the metrics port never talks to the node's own process. So neither a flood of requests
+nor a fault in the metrics server delays a database, and metrics that nobody requests cost nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from runtime.node.workers.bind import reached_at
 from runtime.node.workers.process import reap
 
 PAUSE_S: Final = 1.0
-"""Seconds between the end of the process and its next start."""
+"""Seconds to wait after the metrics server has exited, before it may be started again."""
 STOP_S: Final = 0.3
 
 log = structlog.stdlib.get_logger("metrics")
@@ -39,7 +39,8 @@ class MetricsHost(Service):
         return {"metrics": f"http://{reached_at(self.listener, '127.0.0.1')}/metrics"}
 
     async def run(self) -> None:
-        """Start the process whenever a connection waits and none runs, until cancelled."""
+        """Start the metrics server whenever a connection waits on its port and no server is
+        running. Runs until cancelled."""
         with self.listener:
             while True:
                 await trio.lowlevel.wait_readable(self.listener)
@@ -50,8 +51,8 @@ class MetricsHost(Service):
                 await trio.sleep(PAUSE_S)
 
     async def _serve(self) -> int:
-        """Run the process, and return its exit code. It ends when its standard input is closed, so
-        it never outlives a node that was killed."""
+        """Run the metrics server, and return its exit code. The server exits when its standard
+        input is closed, so it never outlives a node that was killed."""
         descriptor = self.listener.fileno()
         arguments = (str(descriptor), str(self.data_dir))
         process = await trio.lowlevel.open_process(

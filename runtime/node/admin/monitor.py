@@ -1,7 +1,8 @@
 """Collects the cluster-wide view for ``torpor`` and the console (R64, R67).
 
-Each node counts for itself, and queries the others only while somebody requests a view. So a
-cluster that nobody observes sends nothing for monitoring, except each node's name once.
+Each node counts for itself, and queries the others only while somebody requests a view. So while
+nobody observes a cluster, its nodes exchange no statistics. They only request each other's names,
+once after each start.
 """
 
 from __future__ import annotations
@@ -39,19 +40,25 @@ NAMES: Final = "names.json"
 POLL_S: Final = 0.25
 """Seconds between two checks for nodes whose name is not known."""
 FORGET_S: Final = 60.0
-"""Seconds after which the counts of retired nodes and dropped databases are forgotten."""
+"""Seconds between two clean-ups of the cached counts, which remove those of retired nodes and of
+dropped databases."""
 CATCH_UP_S: Final = 2.0
-"""Seconds within which a follower of an awake database has the leader's last entries."""
+"""Seconds for which :meth:`Monitor.sole_writes` waits for another member of an awake database to
+receive the newest log entries."""
 PROBLEMS: Final = 10
-"""A node reports at most so many of its problems."""
+"""The maximum number of problems that a node reports to another node's status. It sends the
+worst."""
 
 Counts = dict[str, tuple[int, int, int, int, bool, bool]]
-"""Incarnation → queries, last use, wakes, bytes, whether the node's replica is incomplete or has
-failed to start, and whether it is ``replacing``."""
+"""One node's counts for each database, by incarnation. The tuple has the number of queries, the
+time of the last use, the number of wakes, the replica's size in bytes, whether the replica is
+incomplete or has failed to start, and whether its state is ``replacing``."""
 
 
 class Report(msgspec.Struct):
-    """What one node has counted."""
+    """One node's load, for the overview of the cluster. ``recent`` has the number of requests in
+    each recent time step, ``awake`` the number of awake replicas, and ``most_awake`` their limit.
+    ``machine`` has the node's use of memory, CPU and disk."""
 
     recent: dict[int, int]
     awake: int
@@ -60,13 +67,15 @@ class Report(msgspec.Struct):
 
 
 class ReplicaReport(msgspec.Struct):
-    """What one member reports of its replica of a database. ``state`` is empty if it has none."""
+    """One member's report on its replica of a database. ``state`` is empty if the member has no
+    replica."""
 
     state: str = ""
     lacking: bool = False
     """Whether the member has no replica, or an incomplete one."""
     forgotten: bool = False
-    """Whether the member has forgotten what it had promised, so that it has no say (P62)."""
+    """Whether the member has lost its store, and with it the epochs that it had promised for this
+    database. It may not vote until it has learned them from the other members (P62)."""
     leader: bool = False
     error: str = ""
     size: int = 0
@@ -112,7 +121,8 @@ class Monitor(Service):
         """The last report of each node. It is kept so that counts do not shrink while a node is
         down."""
         self._counts: dict[str, Counts] = {}
-        """The last counts of each node, by peer id. They are kept for the same reason."""
+        """The last counts of each node, by peer id. They are kept so that the totals do not shrink
+        while a node is down."""
         self._unresponsive: set[str] = set()
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
@@ -142,31 +152,32 @@ class Monitor(Service):
             self._pace.note(now, health.unfinished(self._state, now), self._state.records)
 
     def forecast(self) -> list[Finding]:
-        """When the repairs that are under way will be done."""
+        """Return a finding that estimates when the current repairs of replicas will be finished.
+        The list is empty if there are none, or if they have made no progress."""
         if not self._pace.under_way:
             return []
         now = self._clock()
         return self._pace.forecast(now, health.unfinished(self._state, now), self._state.records)
 
     def needless_wakes(self) -> list[Finding]:
-        """Which settings would save wakes. Only the node that shows the status reports this,
-        because the other members have had the same wakes."""
+        """Return a finding if other settings would have avoided many recent wakes. It is not
+        collected from the other nodes, because the other members would report the same wakes."""
         return self._usage.needless_wakes()
 
     async def _learn_names(self) -> None:
-        """Request the name of each other node, once for each of its processes. Names are stored,
-        because the name of a dead machine is the one that an operator needs most."""
+        """Request the name of each other node, and again whenever that node has restarted. Names
+        are stored, because the name of a dead machine is the one that an operator needs most."""
         queried: dict[str, str] = {}
         while True:
             await timeouts.sleep_until_poll(POLL_S)
             live = self._node.live()
-            new = {
+            unqueried = {
                 peer: view.process
                 for peer, view in self._state.peers.items()
                 if peer in live and queried.get(peer) != view.process
             }
-            for peer, name in (await self._name.send(new)).items():
-                queried[peer] = new[peer]
+            for peer, name in (await self._name.send(unqueried)).items():
+                queried[peer] = unqueried[peer]
                 if NAME.fullmatch(name) and self._names.given.get(peer) != name:
                     self._names.given[peer] = name
                     await state_files.write(self._directory / NAMES, self._names.given)
@@ -209,8 +220,9 @@ class Monitor(Service):
         }
 
     async def uses(self, records: Sequence[Record], *, first: bool) -> list[dict[str, Any]]:
-        """One page of databases, with the counts of all nodes. A node that does not answer delays
-        a listing only once: it is not queried again before the ``first`` page of the next one."""
+        """Return a row for each of ``records``, with the database's state, health, size and usage
+        as all nodes report them. ``first`` says that this is the first page of a listing. A node
+        that does not respond is skipped on the later pages, so it delays the listing only once."""
         live = self._node.live()
         queried = live if first else live - self._unresponsive
         answers = await self._count.send(
@@ -226,29 +238,32 @@ class Monitor(Service):
         return [self._row(record, live, cut_off) for record in records]
 
     def problems_here(self) -> list[Finding]:
-        """Return what the services of this node find, beside the engine's findings."""
+        """Return the problems that this node's services report. The engine's own findings are not
+        included."""
         return [finding for service in self._node.services for finding in service.problems()]
 
     async def problems_elsewhere(self) -> list[Finding]:
-        """What only other nodes know to be wrong. A node stays live for some time after its last
-        heartbeat, so it counts as healthy only if it responds now."""
+        """Query the other live nodes, and return their problems and the settings that differ
+        between nodes. A node that does not respond gets a finding too, because it may have stopped
+        so recently that it still counts as live."""
         others = self._node.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         # Only the nodes that have responded are queried, so that the others cause no second delay.
         settings = await self._settings.send([*reported, self._node.peer])
-        # For these kinds of problems, one line is enough for the whole cluster.
-        alike = backups.MISSING, backups.SUPERSEDED
-        shared = [finding for finding in self.problems_here() if finding.kind in alike]
-        found = [
+        # All nodes report these problems of the backup alike, so this node's own finding is shown,
+        # and the other nodes' copies are dropped.
+        cluster_wide_kinds = backups.MISSING, backups.SUPERSEDED
+        shared = [finding for finding in self.problems_here() if finding.kind in cluster_wide_kinds]
+        findings = [
             attrs.evolve(finding, summary=f"Reported by {peer}: {finding.summary}", node=peer)
             for peer in sorted(reported)
             for finding in reported[peer]
             if finding not in shared
         ]
-        found += shared_settings.differences(settings)
+        findings += shared_settings.differences(settings)
         turn = Turn(self._state, self._clock())
         connected = self._node.network.connected()
-        return found + [
+        return findings + [
             advice.without_response(turn, peer, connected=peer in connected)
             for peer in sorted(others - reported.keys())
         ]
@@ -257,13 +272,13 @@ class Monitor(Service):
         """Combine the counts of all nodes for one database. Queries are added up, because only one
         node counts each. Wakes are not, because every member counts each."""
         creation = record.creation
-        nothing = (0, 0, 0, 0, False, False)
+        no_counts = (0, 0, 0, 0, False, False)
         counts = {
-            peer: self._counts[peer].get(creation.incarnation, nothing)
+            peer: self._counts[peer].get(creation.incarnation, no_counts)
             for peer in self._state.known
             if peer in self._counts
         }
-        queries, last_used, wakes, sizes, _, _ = zip(nothing, *counts.values(), strict=True)
+        queries, last_used, wakes, sizes, _, _ = zip(no_counts, *counts.values(), strict=True)
         lacking = {peer for peer, (*_, incomplete, _) in counts.items() if incomplete}
         replacing = any(peer_counts[-1] for peer, peer_counts in counts.items() if peer in live)
         replicas, verdict = health.replicas(record, live - lacking, cut_off)
@@ -279,7 +294,9 @@ class Monitor(Service):
         }
 
     async def replicas(self, record: Record) -> dict[str, Any]:
-        """The seal of a database, and what each member reports of its replica, if it responds."""
+        """Query the members of a database, and return each one's report on its replica, with the
+        database's phase and the Raft index of its seal. A member that does not respond has an empty
+        report."""
         responses = await self._replica.send(
             self._node.live().intersection(record.peers), record.incarnation
         )
@@ -299,11 +316,13 @@ class Monitor(Service):
         }
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
-        """The (term, index) at which each responding node's log ends."""
+        """Return the term and the index of the last entry in this database's Raft log on each live
+        node that responds, by peer id."""
         return await self._log_end.send(self._node.live(), f"{internal}/{incarnation}")
 
     async def lacking(self, record: Record) -> tuple[str, ...]:
-        """The members that report that they have no complete replica, or have lost their store."""
+        """Return the peer ids of the database's members that report that they have no complete
+        replica, or that they have lost their store."""
         members = (await self.replicas(record))["members"]
         return tuple(
             member["peer"] for member in members if member["lacking"] or member["forgotten"]
@@ -361,8 +380,8 @@ class Monitor(Service):
         )
 
     def _own_problems(self, _subject: str) -> list[Finding]:
-        found = (*self.problems_here(), *advice.local(self._state, self._clock()))
-        return advice.worst_first(found)[:PROBLEMS]
+        findings = (*self.problems_here(), *advice.local(self._state, self._clock()))
+        return advice.worst_first(findings)[:PROBLEMS]
 
     def _own_replica(self, incarnation: str) -> ReplicaReport:
         replica = self._state.replicas.get(incarnation)

@@ -25,7 +25,8 @@ _FINALIZE_S: Final = 15.0
 
 
 class Nodes(Service):
-    """``joins`` is None without ``node.join_listen``."""
+    """Handles the operations on nodes. ``joins`` is the server through which new machines join, or
+    None if ``node.join_listen`` is not set."""
 
     def __init__(
         self, node: LocalNode, monitor: Monitor, gateway: GatewayHost, joins: JoinServer | None
@@ -41,8 +42,9 @@ class Nodes(Service):
         return {"gateways": {peer: urls.get(peer) for peer in sorted(self._node.state.known)}}
 
     def _report_url(self, _subject: str) -> str:
-        """Return the gateway's URL for a profile. It is empty if the certificate is the operator's
-        own, which need not be valid for the node's address."""
+        """Return the URL of this node's gateway, for a client to save in its connection profile. It
+        is empty if the gateway uses the operator's own certificate, which may not be valid for the
+        node's address."""
         if self._gateway.tls is None or isinstance(self._gateway.tls, IssuedTls):
             return self._advertised_url()
         return ""
@@ -55,40 +57,45 @@ class Nodes(Service):
         return f"{parts.scheme}://{Address(self._node.state.config.host, parts.port or 0)}"
 
     @handles(operations.JOIN_TOKEN)
-    def join_token(self, given: operations.JoinToken) -> dict[str, Any]:
+    def join_token(self, arguments: operations.JoinToken) -> dict[str, Any]:
         if self._joins is None:
             raise Rejected(
                 "no machine can join through this node: set node.join_listen to 0.0.0.0:9345, and "
                 "start it again"
             )
-        return self._joins.invitation(given.lifetime)
+        return self._joins.invitation(arguments.lifetime)
 
     @handles(operations.RETIRE)
-    async def retire(self, given: operations.Retire) -> Changed:
+    async def retire(self, arguments: operations.Retire) -> Changed:
         """Retire a node. This method only collects the facts that other nodes know, and the engine
         decides (:mod:`protocol.drop.guards`)."""
-        peer = self._node.peer_named(given.peer)
-        force = given.force
-        sole = await self._monitor.sole_writes(peer) if force == "running" else ()
-        responds = sole is not None and await self._monitor.answers(peer)
+        peer = self._node.peer_named(arguments.peer)
+        force = arguments.force
+        sole_writes = await self._monitor.sole_writes(peer) if force == "running" else ()
+        responds = sole_writes is not None and await self._monitor.answers(peer)
         detail = await self._node.command(
-            lambda number: Retire(0, number, peer, force, responds, sole or ())
+            lambda number: Retire(0, number, peer, force, responds, sole_writes or ())
         )
         advice = "its machine has the cluster secret until you run: torpor secret rotate"
         return Changed(f"{detail}; {advice}")
 
     @handles(operations.DECOMMISSION)
-    async def decommission(self, given: operations.Decommission, request: Request) -> Changed:
-        if not given.peer and request.caller.key != LOCAL:
-            # Behind a load balancer, the responding node is any of them.
-            raise Rejected("name the node; torpor nodes lists them", "bad-request")
-        peer = self._node.peer_named(given.peer or self._node.peer)
+    async def decommission(self, arguments: operations.Decommission, request: Request) -> Changed:
+        if not arguments.peer and request.caller.key != LOCAL:
+            # A remote caller must name the node. Behind a load balancer, it cannot know which node
+            # receives its request.
+            raise Rejected(
+                "name the node to decommission; `torpor nodes` lists them", "bad-request"
+            )
+        peer = self._node.peer_named(arguments.peer or self._node.peer)
         return Changed(
-            await self._node.command(lambda number: Decommission(0, number, peer, not given.undo))
+            await self._node.command(
+                lambda number: Decommission(0, number, peer, not arguments.undo)
+            )
         )
 
     @handles(operations.FINALIZE_UPGRADE)
-    async def finalize_upgrade(self, _given: Arguments) -> Changed:
+    async def finalize_upgrade(self, _arguments: Arguments) -> Changed:
         """Finalize an upgrade. The engine answers as soon as this node has prepared the version, so
         this method then waits for the other nodes."""
         state = self._node.state
@@ -104,12 +111,12 @@ class Nodes(Service):
         return Changed(detail)
 
     @handles(operations.RESTART_GATEWAY)
-    async def restart_gateway(self, _given: Arguments) -> operations.Restarted:
+    async def restart_gateway(self, _arguments: Arguments) -> operations.Restarted:
         try:
             return operations.Restarted(await self._gateway.restart())
         except NotRestarted as failed:
             raise Rejected(str(failed)) from None
 
     @handles(operations.LOCAL_GATEWAY)
-    def local_gateway(self, _given: Arguments) -> Any:
+    def local_gateway(self, _arguments: Arguments) -> Any:
         return self._gateway.local_access() | {"advertised_url": self._advertised_url()}

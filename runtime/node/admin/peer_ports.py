@@ -2,8 +2,8 @@
 
 A firewall may pass the nodes' own messages, and block Raft's traffic or the queries that gateways
 forward. A port counts as closed only if the same process of its node responds over libp2p before
-and after a failed try, and is not stopping. A node that has just died or restarted proves nothing,
-and one that stops closes its gateway first."""
+and after a failed try, and is not stopping. Otherwise the connection may have failed because the
+node has just died or restarted, or because it is stopping and has closed its gateway first."""
 
 from __future__ import annotations
 
@@ -24,13 +24,15 @@ POLL_S: Final = 1.0
 AGAIN_S: Final = 5.0
 """Seconds between two checks of a node whose ports are open."""
 WITHIN_S: Final = 3.0
-"""The timeout of one connection attempt, in seconds. The relay and the kernel respond in time
-however busy that node's own loop is."""
+"""The timeout of one connection attempt, in seconds. It does not depend on the load of the peer's
+event loop, because the peer's kernel and its Raft relay, a separate process, respond to the
+attempt."""
 
 
 async def relay_responds(host: str, port: int) -> bool:
-    """Return whether a relay runs at this address. The kernel accepts a connection even for a
-    frozen one, so this waits until the relay has closed it."""
+    """Return whether a node's Raft relay responds at this address. The kernel accepts a connection
+    even if the relay is frozen, so this sends an end of file, and waits for the relay to close the
+    connection."""
     with timeouts.move_on_after(WITHIN_S), suppress(OSError):
         async with await trio.open_tcp_stream(host, port) as stream:
             with suppress(trio.BrokenResourceError):
@@ -51,7 +53,8 @@ async def gateway_listens(address: str) -> bool:
 
 
 async def _closed_ports(view: PeerView) -> tuple[Port, ...]:
-    """Try the addresses in a node's heartbeat."""
+    """Connect to the Raft port and the gateway port that a peer's heartbeat announces, and return
+    the names of those that fail."""
     closed: list[Port] = []
     if not await relay_responds(view.host, view.raft):
         closed.append("raft")
@@ -81,7 +84,9 @@ class PeerPorts:
                 await timeouts.sleep_until_poll(POLL_S)
 
     async def _watch(self, peer: str) -> None:
-        """Check the ports of one node until it is down, and each new process of it at once."""
+        """Check the ports of ``peer`` until it is down, and report each change to the engine. The
+        check is repeated every :data:`AGAIN_S` seconds, and at the next poll if a port is closed or
+        the peer has restarted."""
         node = self._node
         last = PortsChecked(0, peer, "", ())
         due = 0.0
@@ -98,7 +103,9 @@ class PeerPorts:
         self._watched.remove(peer)
 
     async def _check(self, peer: str, view: PeerView) -> PortsChecked | None:
-        """Try the node's ports. Returns None if a failure proves nothing."""
+        """Return which of the peer's ports are closed, after two tries. Returns None if a try has
+        failed but the peer may have stopped or restarted, so that the failure does not prove a
+        blocked port."""
         closed = await _closed_ports(view)
         if closed:
             if not await self._still_serves(peer, view):
@@ -109,13 +116,16 @@ class PeerPorts:
         return PortsChecked(0, peer, view.process, closed)
 
     async def _still_serves(self, peer: str, view: PeerView) -> bool:
-        """Return whether the process that has sent this heartbeat runs, and is not stopping. A node
-        of 0.5 responds in any case, so its address and its last heartbeat are checked too."""
+        """Return whether the process of ``peer`` that ``view`` describes still runs, and is not
+        stopping. A node of release 0.5 responds to the query even if it has restarted or is
+        stopping, so its address and its last heartbeat are checked too."""
         responses = await self._query.send((peer,), view.process)
         return responses.get(peer) == (view.host, view.raft) and peer not in self._node.state.away
 
     def _own_raft_address(self, process: str) -> tuple[str, int]:
-        """Respond to a node that checks the ports of ``process``. A node of 0.5 names none."""
+        """Return this node's Raft address to a peer that is checking its ports. Raises
+        :class:`PeerRejected` if this node is stopping, or if ``process`` is not the id of its
+        present process. A peer of release 0.5 sends an empty ``process``, which matches any."""
         state = self._node.state
         if state.stopping or process not in ("", state.process):
             raise PeerRejected("that process has stopped, or is stopping")

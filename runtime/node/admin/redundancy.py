@@ -47,27 +47,31 @@ _NOT_REDUNDANT: Final = (
 )
 """While any node has a finding of these kinds, stopping a node can make requests fail."""
 _PAGE: Final = 200
-"""How many databases one query names."""
+"""The maximum number of databases in one query to the members for the state of their replicas."""
 _POLLS: Final = 5
 _POLL_S: Final = 0.3
-"""A database that is not redundant is polled again, because on a busy cluster some database is
-always in the middle of a write, an election or a wake."""
+"""Seconds between the polls of a database that does not pass the check yet. It is polled up to
+``_POLLS`` more times, because on a busy cluster some database is always in the middle of a write,
+an election or a wake."""
 _WAKES: Final = 4
-"""How many hibernating databases one check wakes."""
+"""The maximum number of hibernating databases that one check wakes, so that their lagging members
+can catch up."""
 _WAKE_S: Final = 2.0
-"""How long a check waits for those wakes. They go on without it."""
+"""Seconds for which a check waits for the databases that it wakes. The wakes continue
+afterwards."""
 
 _End = tuple[int, int]
 """The term and the index of a log's last entry."""
 
 
 class NodeReport(msgspec.Struct):
-    """What one node knows about the cluster."""
+    """One node's response to the check of whether a node can be stopped. ``problems`` has a
+    sentence for each obstacle that it sees."""
 
     problems: list[str]
     unsealed: set[str]
-    """The incarnations for which no seal vouches on this node, whatever their records say: the
-    replica is awake, or has failed at its last start."""
+    """The incarnations whose replica on this node is awake, or failed at its last start. Their
+    replicas have to be checked even if their record has a seal."""
 
 
 class MemberReport(msgspec.Struct):
@@ -75,9 +79,10 @@ class MemberReport(msgspec.Struct):
 
     asleep: bool
     failed: bool
-    """Whether its last start has failed."""
+    """Whether the last start of the replica's rqlited failed."""
     leader: str
-    """The peer id of its leader. It is empty if the replica does not serve, or knows no leader."""
+    """The peer id of the Raft leader that the replica knows. It is empty if the replica does not
+    serve, or knows no leader."""
     end: _End = (0, 0)
 
 
@@ -85,7 +90,8 @@ _Members = dict[str, MemberReport]
 
 
 class Redundancy(Service):
-    """Runs the check, and responds to the checks of other nodes."""
+    """Checks whether any one node can be stopped without making requests fail, and responds to the
+    queries of other nodes that run this check."""
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
@@ -94,7 +100,7 @@ class Redundancy(Service):
         self._members = PeerQuery(network, node.peer, "members", _Members, self._own_members)
 
     @handles(operations.CHECK_NODES)
-    async def check(self, _given: Arguments) -> operations.NodeCheck:
+    async def check(self, _arguments: Arguments) -> operations.NodeCheck:
         state = self._node.state
         missing, unsealed = await self._check_nodes()
         if not missing:
@@ -115,8 +121,8 @@ class Redundancy(Service):
         return len(record.joined) > record.quorum and not quorum_lost(self._node.state, record)
 
     async def _check_nodes(self) -> tuple[list[str], set[str]]:
-        """Return what is wrong with the nodes, and the incarnations that any reports as
-        unsealed."""
+        """Query all nodes. Returns the problems that make it unsafe to stop one, and the
+        incarnations whose replica is awake or has failed to start on any node."""
         if problems := self._own_report("").problems:
             return problems, set()
         peers = sorted(self._node.state.known)
@@ -129,7 +135,8 @@ class Redundancy(Service):
         return problems, unsealed
 
     async def _check_databases(self, unsealed: set[str]) -> list[str]:
-        """Return a sentence for each reason for which databases are not redundant."""
+        """Return a sentence for each reason why some databases cannot lose a member now. Sealed
+        databases are skipped, unless their incarnation is in ``unsealed``."""
         state = self._node.state
         pending = [
             record
@@ -138,7 +145,8 @@ class Redundancy(Service):
             if record.phase != "quarantined" and self._is_protected(record)
         ]
         reports = await self._query(pending)
-        # The goals stay fixed, or a follower of a busy database would never reach its goal.
+        # A database's goal is the end of its longest log at this first query. The goal is not
+        # updated later, or a follower of a busy database would never reach it.
         goals = {
             incarnation: max((member.end for member in members.values()), default=(0, 0))
             for incarnation, members in reports.items()
@@ -152,10 +160,11 @@ class Redundancy(Service):
             if not pending:
                 return []
             await trio.sleep(_POLL_S)
-            # Any more than one page will not all be ready in a moment.
+            # Query only the first page again. If more databases than that are pending, they would
+            # not all become ready in a moment anyway.
             reports |= await self._query(pending[:_PAGE])
         pending = [record for record in pending if reason(record)]
-        await self._wake([record for record in pending if _sleeps(reports[record.incarnation])])
+        await self._wake([record for record in pending if _all_asleep(reports[record.incarnation])])
         labels: dict[str, list[str]] = {}
         for record in pending:
             labels.setdefault(reason(record), []).append(record.creation.label)
@@ -232,7 +241,7 @@ def _report(replica: Replica, *, failed: bool) -> MemberReport:
     return MemberReport(asleep, failed, election.leader if serves and election else "")
 
 
-def _sleeps(members: Mapping[str, MemberReport]) -> bool:
+def _all_asleep(members: Mapping[str, MemberReport]) -> bool:
     return bool(members) and all(member.asleep for member in members.values())
 
 
@@ -245,7 +254,7 @@ def _shortfall(record: Record, members: Mapping[str, MemberReport], goal: _End) 
     for peer, member in members.items():
         if member.failed:
             return f"the replica on {peer} has failed to start"
-        if not member.leader and not _sleeps(members):
+        if not member.leader and not _all_asleep(members):
             return f"the replica on {peer} does not serve yet"
     if len({member.leader for member in members.values()}) > 1:
         return "an election is in progress"

@@ -48,27 +48,30 @@ from torpor.node_names import with_names
 
 FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5
-"""How long a database whose gates hold queries back waits for its queries and transactions to
-end."""
+"""Before a database is restarted for a new secret, its new queries are held back. This is how many
+seconds the restart then waits for the running queries and transactions to end."""
 HOLD_S: Final = 6.0
-"""Seconds after which a hold ends by itself, in case the node that began it dies. A query waits
-longer than this for a gate."""
+"""The most seconds for which a database's new queries are held back before its restart. The hold
+then ends by itself, in case the node that began it has died. A held query is willing to wait longer
+than this."""
 RETRY_S: Final = 5.0
+"""Seconds before a database's restart is tried again, after its queries did not end in time."""
 FORCE_AFTER_S: Final = 60.0
-"""A database that could not be drained for so long is restarted anyway. Otherwise one client could
-keep the old secret valid for ever."""
+"""Seconds after which a database is restarted with the new secret even though its queries or
+transactions have not ended. Otherwise one client could keep the old secret valid for ever."""
 _EXCHANGE: Final = "secret"
 _EXCHANGE_S: Final = 5.0
 _POLL_S: Final = 1.0
 _STOP_S: Final = limits.KILL_GRACE / limits.SECOND
 _STARTED_S: Final = 10.0
-"""How long the next restart waits for this one to serve."""
+"""The most seconds to wait for a restarted database to start, before the next one is restarted."""
 _AT_ONCE: Final = 2
+"""How many databases one node restarts at the same time."""
 _TOKENS_KEPT: Final = (
     "tenants' tokens stay valid, so whoever had the older secret can still forge one. If that "
     "machine was stolen or broken into, run: torpor secret rotate --end-tokens 24h"
 )
-_FOR_EVER: Final = (
+_PERMANENT_WARNINGS: Final = (
     (
         "a retired machine keeps the data on its disk, the history secret, and the key of the "
         "cluster's certificate authority. With that key it can pose as a gateway to clients that "
@@ -81,8 +84,9 @@ log = structlog.stdlib.get_logger("node")
 
 
 class _Report(msgspec.Struct):
-    """The message that two nodes exchange about the secret. ``rotations`` is empty if the recipient
-    is not entitled to them."""
+    """The message with which two nodes exchange the cluster's secrets, and what they know of who
+    has the current one. ``rotations`` has the secrets, and is empty if the recipient may not have
+    them."""
 
     secret: str = ""
     """The id of the sender's current secret, to which ``holders`` and ``trusted`` refer."""
@@ -97,7 +101,9 @@ class _Report(msgspec.Struct):
 
 
 def credentials(keyring: Keyring) -> Credentials:
-    """The keys by which clients know the cluster now."""
+    """Return the keys on which the cluster's clients depend: that of its certificate authority, and
+    those that sign tokens. Each rotation that ends tokens adds a signing key, and gives the older
+    ones an expiry."""
     founding = keyring.founding
     first = keyring.inherited or Credentials(
         identity.cluster_id(founding), ca_key(founding), (TokenKey("", signing_key(founding)),)
@@ -111,7 +117,9 @@ def credentials(keyring: Keyring) -> Credentials:
 
 
 class Rotation(Service):
-    """This node's part in a rotation of the cluster secret. ``halt`` ends the node."""
+    """Does this node's part of a rotation of the cluster secret: it passes the new secret to other
+    nodes, and restarts the databases that use an older one. ``halt`` stops this node if its peers
+    have excluded it."""
 
     def __init__(
         self,
@@ -138,12 +146,14 @@ class Rotation(Service):
         self._saved = state_files.read(self._file.path, _Report)
         self._trusted = {self._me, *keyring.current.members}
         keyring.holders.add(self._me)
-        self._note(self._me, self._saved)
-        self._told: dict[str, tuple[tuple[Secret, ...], frozenset[str]]] = {}
+        self._learn_holders(self._me, self._saved)
+        self._last_sent: dict[str, tuple[tuple[Secret, ...], frozenset[str]]] = {}
         """Peer → the rotations and holders that were last sent to it."""
         self._stale: dict[str, frozenset[str]] = {}
-        self._tried: dict[str, tuple[float, float]] = {}
-        """Incarnation → when its drain failed first, and last."""
+        """By peer id, the incarnations that run with an older secret there, as it last reported."""
+        self._failed_drains: dict[str, tuple[float, float]] = {}
+        """By incarnation, the times (trio's clock) of the first and the last attempt at a restart
+        that failed because the database's queries could not be drained."""
         self._gateways: tuple[bytes, ...] = ()
         self._storing = trio.Lock()
         self._changed = trio.Event()
@@ -158,11 +168,11 @@ class Rotation(Service):
     # The operator's commands.
 
     @handles(operations.ROTATE_SECRET)
-    async def rotate(self, given: operations.RotateSecret) -> operations.Rotation:
+    async def rotate(self, arguments: operations.RotateSecret) -> operations.Rotation:
         """Make a new secret, and pass it to the live nodes. Raises :class:`Rejected`, with nothing
         changed."""
         state = self._state
-        trust = {*map(self._node.peer_named, given.trust)}
+        trust = {*map(self._node.peer_named, arguments.trust)}
         reports = [*(await self._exchange(self._node.live())).values(), self._report()]
         if state.syncing or len(reports) < majority(len(state.known)):
             raise Rejected(
@@ -180,7 +190,7 @@ class Rotation(Service):
         secret = Secret(
             self._keyring.current.number + 1,
             secrets.token_bytes(32),
-            0 if given.end_tokens is None else int(clock.now() + given.end_tokens),
+            0 if arguments.end_tokens is None else int(clock.now() + arguments.end_tokens),
             tuple(sorted(members)),
             tuple(sorted(retired)),
         )
@@ -197,31 +207,34 @@ class Rotation(Service):
         return {"secret": msgspec.to_builtins(self._progress())}
 
     def _progress(self) -> operations.Rotation:
-        """Return how far the last rotation is, by the last reports of the live nodes."""
+        """Return the progress of the latest rotation, according to the last reports of the live
+        nodes."""
         keyring = self._keyring
         known = set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > clock.now()), default=None)
-        opens = [str(finding) for finding in self._findings() if finding.kind != "secret-untrusted"]
+        open_issues = [
+            str(finding) for finding in self._findings() if finding.kind != "secret-untrusted"
+        ]
         if until:
-            opens.append(
+            open_issues.append(
                 "tokens that an older secret has signed, real or forged, are valid until "
                 f"{time.strftime('%Y-%m-%d %H:%M:%S UTC', time.gmtime(until))}. Issue new ones."
             )
         if keyring.rotations and not keyring.current.tokens_until:
-            opens.append(_TOKENS_KEPT)
+            open_issues.append(_TOKENS_KEPT)
         if keyring.rotations:
-            opens += _FOR_EVER
+            open_issues += _PERMANENT_WARNINGS
         number = keyring.current.number
-        have = self._names(known & keyring.holders)
-        detail = f"secret {number} is current, and is on {have}"
+        holder_names = self._names(known & keyring.holders)
+        detail = f"secret {number} is current, and is on {holder_names}"
         return operations.Rotation(
             detail if number else "the secret was never rotated",
             number,
             sorted(self._node.names.shown().get(peer, peer) for peer in self._lacking()),
-            len(self._awake()),
+            len(self._outdated_counts()),
             until,
-            [with_names(text, self._node.names.shown()) for text in opens],
+            [with_names(text, self._node.names.shown()) for text in open_issues],
         )
 
     def problems(self) -> list[Finding]:
@@ -230,42 +243,47 @@ class Rotation(Service):
         return self._findings() if self._node.coordinates() else []
 
     def _findings(self) -> list[Finding]:
-        found: list[Finding] = []
+        findings: list[Finding] = []
         if self._exposed():
             summary = "a retired machine may have the current cluster secret"
             detail = "It can join under a new peer id until you run: torpor secret rotate"
-            found.append(Finding("info", "secret-exposed", summary, detail))
+            findings.append(Finding("info", "secret-exposed", summary, detail))
         if lacking := self._lacking():
             summary = f"the new cluster secret has not reached {self._names(lacking)}"
             detail = (
-                "A node gets it when it connects, and admits the old one until then. To avoid "
-                "that, copy identity/cluster.secret to it before it starts, or retire it."
+                "A node gets the secret when it connects, and accepts the old one until then. To "
+                "avoid that, copy identity/cluster.secret to the node before it starts, or retire "
+                "the node."
             )
-            found.append(Finding("warning", "secret-rotating", summary, detail))
-        if awake := len(self._awake()):
+            findings.append(Finding("warning", "secret-rotating", summary, detail))
+        if awake := len(self._outdated_counts()):
             summary = f"{awake} awake databases still admit members with an older cluster secret"
             detail = (
                 f"Each is restarted in turn, and waits up to {FORCE_AFTER_S:g} s for a moment "
                 "without an open transaction."
             )
-            found.append(Finding("warning", "secret-rotating", summary, detail, databases=awake))
+            findings.append(Finding("warning", "secret-rotating", summary, detail, databases=awake))
         if untrusted := [peer for peer in self._state.known if not self._keyring.admits(peer)]:
             summary = f"{self._names(untrusted)} joined with an older cluster secret"
-            detail = "Retire it, or if it is yours: torpor secret rotate --trust NAME"
-            found.append(Finding("warning", "secret-untrusted", summary, detail))
-        return found
+            detail = "Retire the node, or if it is yours, run: torpor secret rotate --trust NAME"
+            findings.append(Finding("warning", "secret-untrusted", summary, detail))
+        return findings
 
     def _exposed(self) -> bool:
+        """Return whether a node was retired after the current secret was made, and so may have
+        it."""
         return not self._state.retired.issubset(self._keyring.current.retired)
 
     def _lacking(self) -> set[str]:
+        """Return the peers that should get the current secret, but are not known to have it."""
         return set(self._keyring.current.members) - self._keyring.holders - self._state.retired
 
-    def _awake(self) -> Counter[str]:
-        """For each database with an older secret, on how many live nodes it runs with one."""
-        every = self._stale | {self._me: self._report().stale}
+    def _outdated_counts(self) -> Counter[str]:
+        """Return, by incarnation, the number of live nodes on which the database's rqlited still
+        runs with an older secret."""
+        stale_by_peer = self._stale | {self._me: self._report().stale}
         return Counter(
-            fingerprint for peer in self._node.live() for fingerprint in every.get(peer, ())
+            incarnation for peer in self._node.live() for incarnation in stale_by_peer.get(peer, ())
         )
 
     def _names(self, peers: Iterable[str]) -> str:
@@ -289,7 +307,7 @@ class Rotation(Service):
                     await self._exchange(
                         peer
                         for peer in self._network.connected()
-                        if self._told.get(peer) != (self._keyring.rotations, own.holders)
+                        if self._last_sent.get(peer) != (self._keyring.rotations, own.holders)
                         or self._stale.get(peer)
                     )
                 await self._file.store(self._saved)
@@ -297,9 +315,9 @@ class Rotation(Service):
                     await self._changed.wait()
 
     def trusted(self, fingerprints: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Return those of the engine's trusted gateways that belong to nodes which the keyring
-        admits. The engine's list is not enough, because a node may have become known with an older
-        secret."""
+        """Filter ``fingerprints``, the gateway certificates that the engine trusts, down to those
+        of nodes that the keyring admits. The engine's list is not enough, because it may include a
+        node that joined with an older secret."""
         self._gateways = fingerprints
         views = self._state.peers
         admitted = {view.fingerprint for peer, view in views.items() if self._keyring.admits(peer)}
@@ -339,8 +357,8 @@ class Rotation(Service):
             with suppress(PeerUnreachable, PeerRejected):
                 payload = msgspec.msgpack.encode(own)
                 response = await self._network.request(peer, _EXCHANGE, payload, timeout_s)
-                reports[peer] = await self._take(peer, response)
-                self._told[peer] = own.rotations, own.holders
+                reports[peer] = await self._receive_report(peer, response)
+                self._last_sent[peer] = own.rotations, own.holders
 
         async with trio.open_nursery() as nursery:
             for peer in set(peers) - {self._me}:
@@ -349,10 +367,10 @@ class Rotation(Service):
         return reports
 
     async def _on_exchange(self, sender: str, payload: bytes) -> bytes:
-        await self._take(sender, payload)
+        await self._receive_report(sender, payload)
         return msgspec.msgpack.encode(self._report(sender))
 
-    async def _take(self, sender: str, payload: bytes) -> _Report:
+    async def _receive_report(self, sender: str, payload: bytes) -> _Report:
         """Decode a peer's report, and store any new secrets in it. Raises :class:`PeerRejected` if
         the peer is not entitled to the secret, or if the report cannot be decoded or stored."""
         if not self._state.process or not self._keyring.entitled(sender):
@@ -363,11 +381,11 @@ class Rotation(Service):
         except (msgspec.MsgspecError, OSError) as error:
             log.warning("cluster secret not stored", peer=sender, because=str(error))
             raise PeerRejected("the cluster secret cannot be stored") from None
-        self._note(sender, report)
+        self._learn_holders(sender, report)
         self._stale[sender] = report.stale
         return report
 
-    def _note(self, sender: str, report: _Report) -> None:
+    def _learn_holders(self, sender: str, report: _Report) -> None:
         if report.secret == self._keyring.current.id:
             self._keyring.holders |= report.holders
             # Only a trusted sender can vouch for others, because every node's report trusts the
@@ -397,7 +415,7 @@ class Rotation(Service):
     def _on_greeted(self, peer: str) -> None:
         """Send the rotations again to a peer that has just connected, because it may have restarted
         with an older file."""
-        self._told.pop(peer, None)
+        self._last_sent.pop(peer, None)
         if self._keyring.rotations:
             self._changed.set()
 
@@ -414,13 +432,15 @@ class Rotation(Service):
     # Restarting awake databases.
 
     async def _restart_all(self) -> None:
-        """Restart the databases that run with an older secret. Of the nodes on which a database has
-        one, the coordinator does this. Databases that run with two secrets come
-        first, since their members cannot reach each other."""
+        """Restart the databases that run with an older secret, until cancelled.
+
+        Each database is restarted by one node: the coordinator among the nodes on which it has an
+        older secret. Databases of which some members already use the new secret come first, because
+        their members cannot reach each other."""
         while True:
             await timeouts.sleep_until_poll(_POLL_S / 4)
             if not self._supervisor.outdated():
-                self._tried.clear()
+                self._failed_drains.clear()
                 await timeouts.sleep_until_poll(_POLL_S)
                 continue
             await self._exchange(self._node.live())
@@ -429,10 +449,14 @@ class Rotation(Service):
                 for incarnation in self._report().stale
                 if self._node.coordinates(self._outdated_on(incarnation))
             ]
-            counts = self._awake()
+            counts = self._outdated_counts()
             until = trio.current_time() + RETRY_S
             queue = sorted(
-                own, key=lambda incarnation: (incarnation not in self._tried, -counts[incarnation])
+                own,
+                key=lambda incarnation: (
+                    incarnation not in self._failed_drains,
+                    -counts[incarnation],
+                ),
             )
             async with trio.open_nursery() as nursery:
                 for _ in range(_AT_ONCE):
@@ -449,7 +473,7 @@ class Rotation(Service):
     async def _restart_database(self, incarnation: str) -> None:
         now = trio.current_time()
         record = self._state.records.get(incarnation)
-        first, last = self._tried.get(incarnation, (now, now - 2 * RETRY_S))
+        first, last = self._failed_drains.get(incarnation, (now, now - 2 * RETRY_S))
         if record is None or self._outdated(incarnation) is None or now < last + RETRY_S:
             return
         members = self._node.live() & {*record.peers, self._me}
@@ -461,10 +485,10 @@ class Rotation(Service):
         ready = forced or members <= self._keyring.holders
         held = await self._hold.send(members, subject) if ready else {}
         if not forced and not all(held.get(peer) for peer in members):
-            self._tried[incarnation] = first, trio.current_time() if ready else last
+            self._failed_drains[incarnation] = first, trio.current_time() if ready else last
             await self._release.send(members if ready else (), subject)
             return
-        self._tried.pop(incarnation, None)
+        self._failed_drains.pop(incarnation, None)
         await self._restart.send(members, subject)
         with trio.move_on_after(_STARTED_S):
             while self._restarting(incarnation):  # noqa: ASYNC110 (there is no event for it)
@@ -478,27 +502,30 @@ class Rotation(Service):
         run = self._supervisor.run_of(incarnation)
         return run if run in self._supervisor.outdated() else None
 
-    def _meant(self, subject: str) -> Run | None:
-        """The run that an order is for, unless it has the current secret already."""
+    def _outdated_run_in(self, subject: str) -> Run | None:
+        """Return the local rqlited of the database that ``subject`` ("SECRET_ID INCARNATION")
+        names, or None unless it runs with an older secret."""
         return self._outdated(subject.partition(" ")[2])
 
     async def _on_hold(self, subject: str) -> bool:
-        """Returns whether the replica here can be restarted without cutting off a query."""
+        """Hold back new queries to this node's replica of the database in ``subject``, and wait for
+        the running ones. Returns whether the replica can now be restarted without cutting off a
+        query."""
         if subject.partition(" ")[0] != self._keyring.current.id:
             return False
-        if (run := self._meant(subject)) is None:
+        if (run := self._outdated_run_in(subject)) is None:
             return True
         if run.quiet:  # The database is about to hibernate.
             return False
         return await self._gateway.hold(run.spec.incarnation, run.spec.run, HOLD_S, DRAIN_S)
 
     async def _on_release(self, subject: str) -> bool:
-        if (run := self._meant(subject)) is not None:
+        if (run := self._outdated_run_in(subject)) is not None:
             await self._gateway.hold(run.spec.incarnation, run.spec.run, 0, 0)
         return True
 
     def _on_restart(self, subject: str) -> bool:
-        if (run := self._meant(subject)) is not None:
+        if (run := self._outdated_run_in(subject)) is not None:
             run.abort_reason = run.abort_reason or ("stopped", "to use the new cluster secret")
             run.terminate(_STOP_S)
         return True

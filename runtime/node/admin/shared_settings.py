@@ -1,7 +1,8 @@
 """Finds the settings with the scope ``cluster`` that differ between the nodes.
 
-The nodes are queried only while somebody requests the status. A node that does not respond has a
-finding of its own, and so has one whose release does not know the query or a setting."""
+The nodes are queried only while somebody requests the status. A node that does not respond, or
+whose release does not know the query or a setting, is left out of the comparison, because the
+status reports it in another finding."""
 
 from __future__ import annotations
 
@@ -18,13 +19,15 @@ from runtime.node.history.bucket.encryption import Secret
 
 _ISSUERS: Final = "security.jwt"
 _SECRET: Final = "history.secret_file"
-"""These two settings name files with keys. The paths may differ, but the keys must not. Nodes
-exchange digests of them, and the status shows not even those."""
+"""``_ISSUERS`` and ``_SECRET`` are the two settings that name files with keys. The paths may differ
+between nodes, but the keys must not. So nodes compare digests of the keys, which the status does
+not show."""
 
 
 def values(settings: Settings, issuers: Iterable[Issuer], secret: Secret | None) -> dict[str, str]:
-    """Return this node's values as texts, by the key of each setting. ``issuers`` and ``secret``
-    are what the node has read from the files of those settings."""
+    """Return this node's value of each setting that all nodes should share, as text, by the
+    setting's key. ``issuers`` and ``secret`` are the JWT issuers and the history secret that the
+    node has read from files. They are represented by digests."""
     texts = {
         f"{section}.{name}": kind.write(getattr(getattr(settings, section), name))
         for section, defaults in sections().items()
@@ -37,7 +40,8 @@ def values(settings: Settings, issuers: Iterable[Issuer], secret: Secret | None)
 
 
 def differences(reported: Mapping[str, Mapping[str, str]]) -> Iterator[Finding]:
-    """Report each setting that differs. ``reported`` has the :func:`values` of each node."""
+    """Yield a finding for each setting that should be equal on all nodes, but is not. ``reported``
+    has the :func:`values` of each node, by peer id."""
     for key in sorted(of_cluster()):
         peers_by_value: dict[str, list[str]] = {}
         for peer in sorted(reported):

@@ -1,8 +1,8 @@
 """Answers ``torpor status``, the console and the metrics, from the engine's views and from what the
 node's services report (R61).
 
-The engine only knows a monotonic clock, so times of day are added here. Both programs show the
-same ``text``, and neither words a problem itself.
+The engine only knows a monotonic clock, so times of day are added here. The command line and the
+console both show a problem's ``text`` as it is composed here.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ class Status(Service):
         self._monitor = monitor
 
     @handles(operations.WHOAMI)
-    def whoami(self, _given: Arguments, request: Request) -> operations.Whoami:
+    def whoami(self, _arguments: Arguments, request: Request) -> operations.Whoami:
         caller = request.caller
         now = clock.now() if clock.estimate().agreed else None
         return operations.Whoami(caller.key, caller.app, caller.scope, caller.databases, now)
 
     @handles(operations.NODE_STATUS)
-    def of_node(self, _given: Arguments) -> dict[str, Any]:
+    def of_node(self, _arguments: Arguments) -> dict[str, Any]:
         """Return this node's status. Its ``problems`` are only those that this node knows without
         querying another one."""
         view = self._view()
-        status = self._described(view) | {"metrics": ""}  # It stays empty without a listener.
+        status = self._node_as_json(view) | {"metrics": ""}  # MetricsHost sets the URL, if any.
         for service in self._node.services:
             status.update(service.status_fields())
-        return status | {"problems": self._shown(view.advice)}
+        return status | {"problems": self._problem_rows(view.advice)}
 
     @handles(operations.CLUSTER_STATUS)
-    async def of_cluster(self, given: Arguments) -> dict[str, Any]:
+    async def of_cluster(self, arguments: Arguments) -> dict[str, Any]:
         """Return this node's status, with what the other nodes report. All queries run at once,
         so that a node which does not respond delays the status only once."""
         fields: dict[str, Any] = {}
@@ -58,29 +58,29 @@ class Status(Service):
         async with trio.open_nursery() as nursery:
             for service in self._node.services:
                 nursery.start_soon(collect, service)
-            fields["problems"] = await self.all_problems(given)
-        return self.of_node(given) | fields
+            fields["problems"] = await self.all_problems(arguments)
+        return self.of_node(arguments) | fields
 
     @handles(operations.PROBLEMS)
-    async def all_problems(self, _given: Arguments) -> list[dict[str, Any]]:
+    async def all_problems(self, _arguments: Arguments) -> list[dict[str, Any]]:
         """Return the problems of the whole cluster."""
         elsewhere = await self._monitor.problems_elsewhere()
-        return self._shown((*self._view().advice, *elsewhere))
+        return self._problem_rows((*self._view().advice, *elsewhere))
 
     @handles(operations.LIST_NODES)
-    def nodes(self, _given: Arguments) -> list[dict[str, Any]]:
-        return self._described(self._view())["peers"]
+    def nodes(self, _arguments: Arguments) -> list[dict[str, Any]]:
+        return self._node_as_json(self._view())["peers"]
 
     @handles(operations.NAMES)
-    def names(self, _given: Arguments) -> dict[str, str]:
+    def names(self, _arguments: Arguments) -> dict[str, str]:
         return self._node.names.shown()
 
     @handles(operations.OVERVIEW)
-    async def overview(self, _given: Arguments) -> dict[str, Any]:
+    async def overview(self, _arguments: Arguments) -> dict[str, Any]:
         return await self._monitor.overview()
 
     @handles(operations.FIGURES)
-    def figures(self, _given: Arguments) -> dict[str, Any]:
+    def figures(self, _arguments: Arguments) -> dict[str, Any]:
         """Return the values of the metrics. No other node is queried."""
         figures: dict[str, Any] = {"name": self._node.names.shown()[self._node.peer]}
         for service in self._node.services:
@@ -90,7 +90,7 @@ class Status(Service):
     def _view(self) -> views.NodeView:
         return views.node(self._node.state, self._node.clock())
 
-    def _described(self, view: views.NodeView) -> dict[str, Any]:
+    def _node_as_json(self, view: views.NodeView) -> dict[str, Any]:
         node = of(view)
         names = self._node.names.shown()
         del node["advice"]
@@ -98,14 +98,15 @@ class Status(Service):
             described["name"] = names[described["peer"]]
         return node
 
-    def _shown(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
+    def _problem_rows(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         monitor = self._monitor
         own = (*monitor.problems_here(), *monitor.forecast(), *monitor.needless_wakes())
         return problems((*findings, *own), self._node.names.shown(), clock.now())
 
 
 def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
-    """A database with its decisions, each with its age. ``now`` is the engine's clock (µs)."""
+    """Convert the engine's view of a database to JSON types. Each recent decision about it gets its
+    age in seconds, which is computed from ``now``, the engine's time in microseconds."""
     decisions = [
         {
             "ago_s": round((now - recorded.at) / 1e6, 3),
@@ -120,7 +121,8 @@ def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
 
 
 def of(view: Any) -> dict[str, Any]:
-    """A view in JSON's types: bytes as hex, durations in seconds."""
+    """Convert one of the engine's views to JSON types. Bytes become hex, and the durations in the
+    entries of peers become seconds."""
     plain = attrs.asdict(
         view,
         value_serializer=lambda _of, _field, value: (
@@ -139,7 +141,7 @@ def of(view: Any) -> dict[str, Any]:
 def problems(
     findings: Iterable[Finding], names: Mapping[str, str], now: float
 ) -> list[dict[str, Any]]:
-    """Findings for people and programs, worst first.
+    """Convert findings to the JSON rows of the status, with the most severe first.
 
     Args:
         findings: In any order.

@@ -1,7 +1,7 @@
 """Names the databases that have reached their share of a node, and cancels their work.
 
-The workers enforce the shares (:mod:`runtime.common.requests.shares`), and report whom they have
-limited.
+The workers enforce the shares (:mod:`runtime.common.requests.shares`), and report which databases
+they have limited.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from runtime.node.statistics.usage import Usage
 from runtime.node.workers.workers import GatewayHost
 
 NAMED: Final = 3
-"""The status names at most this many databases for each node. ``torpor top`` names more."""
+"""Of the databases that have reached their share of a node, the status names at most this many for
+each node. ``torpor top`` names more."""
 
 
 class Tenants(Service):
@@ -45,9 +46,10 @@ class Tenants(Service):
         ]
 
     @handles(operations.CANCEL)
-    async def cancel(self, given: OneDatabase) -> Changed:
-        """Have the workers of all nodes end the work for a database."""
-        creation = self._node.record(given.app, given.name, given.incarnation).creation
+    async def cancel(self, arguments: OneDatabase) -> Changed:
+        """Make the gateway workers of all live nodes cancel a database's running statements and
+        sessions."""
+        creation = self._node.record(arguments.app, arguments.name, arguments.incarnation).creation
         subject = msgspec.json.encode((creation.app, creation.name)).decode()
         reached = await self._cancel.send(self._node.live(), subject)
         detail = (

@@ -9,7 +9,8 @@ logs, and wakes nothing. A revert is a write. It gets the log from here, and run
   adds them to a node.
 - ``feed`` answers them, on any node. Start here.
 - ``log`` reads the batches that took effect, on a member.
-- ``activity`` notices that a database may have changed, so that a waiting request goes on.
+- ``activity`` notices that a database may have changed, and resumes the long polls that wait for
+  it.
 
 See ``specs/design/history.md#changed-rows``.
 """

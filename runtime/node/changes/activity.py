@@ -1,8 +1,9 @@
-"""Notices that a database may have changed, and lets the requests go on that wait for that.
+"""Notices that a database may have changed, and resumes the long polls that wait for a change.
 
-It reads no database, and watches only the applications that somebody has followed on this node. The
-signs are a change of the database's record, and of the write-ahead log of its replica here. A
-database that is awake on other nodes only may change at any time.
+It reads no database, and watches only the applications that somebody has followed on this node. A
+*sign* of a possible change is a change of the database's record, or of the write-ahead log of its
+local replica. A database that is awake only on other nodes cannot be watched, so it gets a sign
+periodically.
 """
 
 from __future__ import annotations
@@ -23,19 +24,23 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
 RUNNING_POLL_S: Final = 0.02
-"""The interval between two checks while a request waits for a database that runs here."""
+"""The interval between checks for changes while a request waits for a database whose rqlited is
+running on this node."""
 IDLE_POLL_S: Final = 0.1
-"""The interval while requests wait only for others. A resume or a wake takes about as long."""
+"""The interval between checks for changes while all awaited databases are paused, hibernating or on
+other nodes. A resume or a wake takes about this long anyway."""
 AGAIN_S: Final = 1.0
-"""Each sign is repeated after this time, because a write appears in the log just before it can be
-read, and on another member later still. A database on other nodes is named at this interval."""
+"""A database that may have changed is reported a second time after this delay, because a write
+appears in the write-ahead log before it can be read, and on other members later still. A database
+that is awake only on other nodes is reported at this interval."""
 
 Name = tuple[str, str]
 """An application and a database. An empty database name stands for all of the application."""
 
 
 class Activity(Service):
-    """``running`` returns this node's rqlited processes."""
+    """Watches databases for signs that they may have changed, and resumes the requests that wait
+    for one. ``running`` returns this node's rqlited processes."""
 
     def __init__(self, node: LocalNode, running: Callable[[], tuple[Run, ...]]) -> None:
         self._state = node.state
@@ -43,24 +48,29 @@ class Activity(Service):
         self._process = randomness.name()
         self._sequence = 0
         self._changed: dict[str, dict[str, int]] = {}
-        """For each followed application, the sequence number of each database's last sign. The
-        newest comes last."""
+        """For each followed application, its databases' names, each with the sequence number of its
+        last possible change. The most recently changed database is last."""
         self._names: dict[str, Name] = {}
-        """The watched databases by incarnation, since a dropped one has no record any more."""
+        """The application and name of each watched database, by incarnation. They are kept here
+        because a dropped database no longer has a record in which to look them up."""
         self._logs: dict[Run, WalState | None] = {}
         self._again: dict[str, float] = {}
-        """When the sign of each incarnation is repeated, by trio's clock."""
+        """For each incarnation, the time on trio's clock at which it is reported as possibly
+        changed once more (see :data:`AGAIN_S`)."""
         self._waiting: dict[Name, set[trio.Event]] = {}
         self._wanted = trio.Event()
         node.on_record.append(self._on_record)
 
     @property
     def token(self) -> str:
-        """Names this moment, for :meth:`since`. Only this process knows it."""
+        """A token for the present moment, which a client later passes to :meth:`since`. It is valid
+        only on this node, until the node restarts."""
         return f"{self._process}.{self._sequence}"
 
     def since(self, app: str, token: str) -> list[str] | None:
-        """Return the databases that have shown a sign since a token, or None for a foreign one."""
+        """Return the names of the application's databases that may have changed since ``token`` was
+        issued. Return None if this process has not issued the token, or does not watch the
+        application."""
         process, _, sequence = token.partition(".")
         if process != self._process or not sequence.isdecimal() or app not in self._changed:
             return None
@@ -84,8 +94,9 @@ class Activity(Service):
                 self._again[record.incarnation] = trio.current_time() + AGAIN_S
 
     async def wait(self, name: Name, deadline: float, missed: Callable[[], bool]) -> None:
-        """Return at the next sign of this database or application, at ``deadline`` on trio's clock,
-        or when the node stops. ``missed`` returns whether a sign has come already."""
+        """Wait until the database or application ``name`` may have changed, until ``deadline`` on
+        trio's clock, or until the node stops. If ``missed`` returns True, a change has come before
+        this call, and there is no wait."""
         event = trio.Event()
         waiters = self._waiting.setdefault(name, set())
         waiters.add(event)
@@ -100,11 +111,12 @@ class Activity(Service):
                 del self._waiting[name]
 
     def last_sign(self, name: Name) -> int:
-        """Return a number that grows with each sign of a watched database."""
+        """Return a sequence number that grows whenever the watched database ``name`` may have
+        changed."""
         return self._changed.setdefault(name[0], {}).get(name[1], 0)
 
     async def run(self) -> None:
-        """Look for signs while requests wait, until cancelled."""
+        """Poll the watched databases for changes whenever requests are waiting, until cancelled."""
         while True:
             if not self._waiting:
                 self._wanted = trio.Event()
@@ -126,26 +138,28 @@ class Activity(Service):
         before, self._logs = self._logs, {run: run.wal_state for run in self._watched_runs()}
         for run, state in self._logs.items():
             if state != before.get(run):
-                self._sign(run.spec.incarnation, again=True)
+                self._mark_changed(run.spec.incarnation, again=True)
         now = trio.current_time()
         local = {run.spec.incarnation for run in self._logs if run.ready}
         for incarnation in [key for key, due in self._again.items() if due <= now]:
             record = self._state.records.get(incarnation)
             remote = record is not None and record.phase == "active" and incarnation not in local
             del self._again[incarnation]
-            self._sign(incarnation, again=remote)
+            self._mark_changed(incarnation, again=remote)
 
     def _on_record(self, incarnation: str) -> None:
         record = self._state.records.get(incarnation)
         if record is not None and record.creation.app in self._changed:
             self.watch(record)
         if incarnation in self._names:
-            self._sign(incarnation, again=record is not None)
+            self._mark_changed(incarnation, again=record is not None)
             if record is None:
                 del self._names[incarnation]
                 self._again.pop(incarnation, None)
 
-    def _sign(self, incarnation: str, *, again: bool) -> None:
+    def _mark_changed(self, incarnation: str, *, again: bool) -> None:
+        """Record that a database may have changed, and resume the requests that wait for it. With
+        ``again``, this is repeated after :data:`AGAIN_S`."""
         app, name = self._names[incarnation]
         self._sequence += 1
         signs = self._changed.setdefault(app, {})

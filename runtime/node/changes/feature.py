@@ -19,7 +19,8 @@ def add_changes(
     histories: Histories,
     secret: bytes,
 ) -> None:
-    """Add the services to the node. For ``secret``, see :class:`Feed`."""
+    """Add the services of the change feed to the node. ``secret`` signs the feed's cursors, and
+    must be the same on all nodes."""
     activity = Activity(node, supervisor.running)
     logs = Logs(directories, histories, supervisor.run_of)
     node.add(activity, Feed(node, histories, logs, activity, secret))

@@ -3,8 +3,8 @@
 A node that has a replica reads its own log, and any other node has a member do that. The request
 waits on the node that got it. No request passes a gate, so following keeps no database awake.
 
-A cursor is signed. The scope ``read`` is enough to follow a database, and with a cursor from the
-past it would show rows that were deleted before.
+Cursors are signed. The scope ``read`` is enough to follow a database, and a forged cursor from the
+past would show such a caller rows that were deleted before it began.
 """
 
 from __future__ import annotations
@@ -42,23 +42,27 @@ _SIGNATURE_BYTES: Final = 16
 _MEMBER_S: Final = 20.0
 """How long a member may take for one page. It may have to build the database from history."""
 _LOG_PAGE_BYTES: Final = 1 << 20
-"""With the largest batch, a page of this size still fits into a frame to a worker."""
+"""The size limit for a page of the log that a revert reads. Even if its last batch has the maximum
+size, the page still fits into a frame to a worker."""
 _READERS: Final = 4
-"""How many followers of one database read at a time, so that they leave threads for others."""
+"""How many requests may read the change feed of one database at a time. The limit leaves threads
+for other databases."""
 _START_AGAIN: Final = "get a new cursor, and then read the tables again"
 
 
 class _Read(Struct):
-    """A request to a member. Without a cursor, it is for the cursor of the present."""
+    """A request to a member for the page of changes after ``cursor``. If ``cursor`` is None, the
+    member returns an empty page whose cursor follows all acknowledged writes."""
 
     incarnation: str
     cursor: Cursor | None
     current: bool = False
-    """The member first has to catch up with all acknowledged writes."""
+    """Whether the member has to catch up with all acknowledged writes before it reads the page."""
 
 
 class _Response(Struct):
-    """A member's page. Without one, ``error`` says why, and ``reset`` whether that is final."""
+    """A member's response to a :class:`_Read`. If ``page`` is None, ``error`` says why. ``reset``
+    then means that the cursor cannot be continued, so that no other member is tried."""
 
     page: Page | None = None
     error: str = ""
@@ -66,7 +70,8 @@ class _Response(Struct):
 
 
 class Feed(Service):
-    """``secret`` signs the cursors. It is the same on all nodes, for the cluster's whole life."""
+    """Handles the requests for changed rows. ``secret`` signs the cursors. It is the same on all
+    nodes, for the cluster's whole life."""
 
     def __init__(
         self, node: LocalNode, histories: Histories, logs: Logs, activity: Activity, secret: bytes
@@ -84,23 +89,27 @@ class Feed(Service):
     # One write.
 
     @handles(operations.ROWS)
-    async def rows(self, given: operations.OneWrite, request: Request) -> operations.WrittenRows:
-        entry, place = await self._find(request.record, given)
+    async def rows(
+        self, arguments: operations.OneWrite, request: Request
+    ) -> operations.WrittenRows:
+        entry, place = await self._find(request.record, arguments)
         part = entry.parts[place]
         changes = changes_of(part.effect)
         return operations.WrittenRows(part.request, changes, _irreversible(part.effect))
 
     @handles(operations.LOG)
-    async def log(self, given: operations.LogFrom, request: Request) -> operations.LogPage:
+    async def log(self, arguments: operations.LogFrom, request: Request) -> operations.LogPage:
         record = request.record
-        if given.cursor is not None:
-            return await self._log_page(record, given, msgspec.convert(given.cursor, Cursor))
-        entry, place = await self._find(record, given)
+        if arguments.cursor is not None:
+            return await self._log_page(
+                record, arguments, msgspec.convert(arguments.cursor, Cursor)
+            )
+        entry, place = await self._find(record, arguments)
         if because := _irreversible(entry.parts[place].effect):
-            raise _cannot_revert(given, because)
+            raise _cannot_revert(arguments, because)
         generation, index = entry.position
         cursor = Cursor(record.incarnation, generation, index - 1, entry.number)
-        page = await self._log_page(record, given, cursor)
+        page = await self._log_page(record, arguments, cursor)
         if not page.requests:
             raise Rejected("this replica has not applied the write yet: retry", "unavailable")
         if page.requests[0].position != str(entry.position):
@@ -109,13 +118,13 @@ class Feed(Service):
         return msgspec.structs.replace(page, request=entry.parts[place].request, target=target)
 
     async def _log_page(
-        self, record: Record, given: operations.LogFrom, cursor: Cursor
+        self, record: Record, arguments: operations.LogFrom, cursor: Cursor
     ) -> operations.LogPage:
         with explained():
             try:
                 page = await self._logs.after(record, cursor, _LOG_PAGE_BYTES)
             except Gap as gap:
-                raise _cannot_revert(given, f"the writes since are not known ({gap})") from None
+                raise _cannot_revert(arguments, f"the writes since are not known ({gap})") from None
         requests = [
             LoggedRequest(batch.position, place, effect)
             for batch in page.batches
@@ -123,10 +132,13 @@ class Feed(Service):
         ]
         return operations.LogPage(requests, page.cursor.number, page.more, page.cursor)
 
-    async def _find(self, record: Record, given: operations.OneWrite) -> tuple[search.Entry, int]:
-        """Return the write that ``given`` names, and the place of its request there. Raises
+    async def _find(
+        self, record: Record, arguments: operations.OneWrite
+    ) -> tuple[search.Entry, int]:
+        """Find the write that ``arguments`` names in the database's history. Returns its entry, and
+        the index of the named request among the requests that share that entry. Raises
         :class:`Rejected`."""
-        position = parse_position(given.position, "position")
+        position = parse_position(arguments.position, "position")
         with explained():
             page = await self._histories.entries(
                 record.incarnation,
@@ -136,9 +148,11 @@ class Feed(Service):
             )
         entry = next((entry for entry in page.entries if entry.position == position), None)
         parts = entry.parts if entry else ()
-        places = [place for place, part in enumerate(parts) if given.request in ("", part.request)]
+        places = [
+            place for place, part in enumerate(parts) if arguments.request in ("", part.request)
+        ]
         if entry is None or not places:
-            which = f"request {given.request} at" if given.request else "write at"
+            which = f"request {arguments.request} at" if arguments.request else "write at"
             raise Rejected(f"history has no {which} {position}", "not-in-history")
         places = [place for place in places if parts[place].effect != Effect()] or places[:1]
         if len(places) > 1:
@@ -149,27 +163,29 @@ class Feed(Service):
     # The feed of one database.
 
     @handles(operations.CHANGES)
-    async def changes(self, given: operations.Follow, request: Request) -> operations.Changes:
+    async def changes(self, arguments: operations.Follow, request: Request) -> operations.Changes:
         record = request.record
         activity = self._activity
         name = record.creation.app, record.creation.name
-        cursor = self._verified(given.after, record) if given.after else None
-        deadline = trio.current_time() + (given.wait if cursor else 0)
+        cursor = self._verified(arguments.after, record) if arguments.after else None
+        deadline = trio.current_time() + (arguments.wait if cursor else 0)
         activity.watch(record)
         readers = self._readers.setdefault(record.incarnation, trio.Semaphore(_READERS))
         while True:
             async with readers:
                 seen = activity.last_sign(name)
-                page = await self._read(_Read(record.incarnation, cursor, current=not given.wait))
-            batches = batches_of(page, big_integers_as_text=given.big_integers == "text")
+                page = await self._read(
+                    _Read(record.incarnation, cursor, current=not arguments.wait)
+                )
+            batches = batches_of(page, big_integers_as_text=arguments.big_integers == "text")
             if batches or page.more or trio.current_time() >= deadline or self._state.may_exit:
                 return operations.Changes(batches, self._signed(page.cursor), page.more)
             cursor = page.cursor
             await activity.wait(name, deadline, lambda seen=seen: activity.last_sign(name) > seen)
 
     async def _read(self, read: _Read) -> Page:
-        """Have the first member that can do so read a page, beginning with this node. Raises
-        :class:`Rejected`."""
+        """Return a page of changes from the first live member that can read it. This node is tried
+        first if it is a member. Raises :class:`Rejected`."""
         if (record := self._state.records.get(read.incarnation)) is None:
             raise Rejected("the database was dropped", "no-such-database")
         me = self._node.peer
@@ -179,7 +195,7 @@ class Feed(Service):
             self._node.live().intersection(record.peers),
             key=lambda peer: (peer != me, peer not in connected, peer),
         )
-        error = "none of them is live"
+        error = "no member is live"
         for peer in members:
             try:
                 response = await (
@@ -205,7 +221,7 @@ class Feed(Service):
 
     async def _read_here(self, read: _Read) -> _Response:
         if (record := self._state.records.get(read.incarnation)) is None:
-            return _Response(error="its member does not know the database")
+            return _Response(error="the member does not know the database")
         try:
             if read.cursor is None:
                 return _Response(await self._logs.present(record))
@@ -223,14 +239,15 @@ class Feed(Service):
         return base64.urlsafe_b64encode(signature + payload).decode().rstrip("=")
 
     def _verified(self, text: str, record: Record) -> Cursor:
-        """Return the cursor that a client has sent. Raises :class:`Rejected`."""
+        """Decode a cursor that a client has sent. Raises :class:`Rejected` if its signature is
+        wrong, or if it belongs to a database other than that of ``record``."""
         with suppress(ValueError, msgspec.MsgspecError):
             payload = base64.urlsafe_b64decode(f"{text}==")[_SIGNATURE_BYTES:]
             cursor = msgspec.msgpack.decode(payload, type=Cursor)
             if hmac.compare_digest(self._signed(cursor).encode(), text.encode()):
                 if cursor.incarnation == record.incarnation:
                     return cursor
-                detail = "this cursor is of another database, or of one that was dropped"
+                detail = "this cursor belongs to another database, or to one that was dropped"
                 raise Rejected(f"{detail}: {_START_AGAIN}", "cursor-reset")
         raise Rejected(
             "the value of `after` is not a cursor that this cluster has issued", "bad-request"
@@ -240,21 +257,21 @@ class Feed(Service):
 
     @handles(operations.CHANGED)
     async def changed(
-        self, given: operations.Since, request: Request
+        self, arguments: operations.Since, request: Request
     ) -> operations.ChangedDatabases:
         caller = request.caller
         activity = self._activity
-        if not (app := caller.app or given.app):
+        if not (app := caller.app or arguments.app):
             raise Rejected("an operator key has no application: name one as `app`", "bad-request")
-        if given.app not in ("", app):
+        if arguments.app not in ("", app):
             raise Rejected(f"this key is of the application {app}", "forbidden")
-        deadline = trio.current_time() + given.wait
-        token = given.since
+        deadline = trio.current_time() + arguments.wait
+        token = arguments.since
         while True:
             signs = activity.since(app, token)
             names = activity.watch_all(app) if signs is None else signs
             token = activity.token
-            for pattern in (given.match, caller.databases):
+            for pattern in (arguments.match, caller.databases):
                 names = [name for name in names if fnmatchcase(name, pattern)]
             if names or signs is None or trio.current_time() >= deadline or self._state.may_exit:
                 return operations.ChangedDatabases(sorted(names), signs is None, token)
@@ -262,8 +279,9 @@ class Feed(Service):
 
 
 def changes_of(effect: Effect | None) -> list[Change]:
-    """Return what a consumer needs to know of one request. None stands for an unknown effect, such
-    as that of a request which an earlier release has logged."""
+    """Return the changes that the feed shows for one request's ``effect``. If the request has
+    changed table definitions, or its effect is unknown (None, as in the logs of earlier releases),
+    the only change is ``reload``, which tells the client to read its tables again."""
     if effect is not None and not effect.changes_tables:
         with suppress(msgspec.MsgspecError):
             return listed_changes(effect)
@@ -271,7 +289,8 @@ def changes_of(effect: Effect | None) -> list[Change]:
 
 
 def batches_of(page: Page, *, big_integers_as_text: bool = False) -> list[Batch]:
-    """Return the batches of a page in which a consumer would see changes."""
+    """Convert a page's batches to the form that clients get. Batches without visible changes are
+    left out."""
     batches: list[Batch] = []
     for batch in page.batches:
         if changes := [change for effect in batch.effects for change in changes_of(effect)]:
@@ -289,6 +308,6 @@ def _irreversible(effect: Effect | None) -> str:
     return "" if effect.tables or effect.virtual else "it has changed no row"
 
 
-def _cannot_revert(given: operations.OneWrite, because: str) -> Rejected:
-    instead = f"a restore to before {given.position} undoes it, with all later writes"
+def _cannot_revert(arguments: operations.OneWrite, because: str) -> Rejected:
+    instead = f"a restore to before {arguments.position} undoes it, with all later writes"
     return Rejected(f"this write cannot be reverted, because {because}: {instead}")

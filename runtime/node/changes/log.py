@@ -3,8 +3,8 @@
 The log also has batches that were fenced. But every batch names the number of batches before it
 (:mod:`runtime.common.sql.batch`), and a writer uses a number only if no earlier writer's batch has
 taken it. So **of the batches with one number, the one with the highest fencing token took effect,**
-provided that any did. That is known once a higher number follows, or the replica has counted beyond
-it.
+provided that any did. That one did is known once a batch with a higher number follows, or the
+replica's batch count has passed that number.
 
 Numbers have no gaps either. So a cursor is the next number, and a write that history no longer has
 cannot be skipped unnoticed. The position in a cursor only says where to begin reading.
@@ -39,20 +39,23 @@ from runtime.node.rqlited.http import RqliteError
 from runtime.node.rqlited.running import Run
 
 PAGE_BYTES: Final = 128 << 10
-"""A page takes no further batch once its effects have this size. With the largest batch, it still
-fits into a response between nodes."""
+"""A page of the feed ends once the changed rows of its batches have this many bytes. Even if its
+last batch has the maximum size, the page still fits into a response between nodes."""
 _BATCH_BYTES: Final = 64
-"""What a batch counts besides its effects."""
+"""The bytes that each batch adds to the size of a page, in addition to its changed rows."""
 _CATCH_UP_S: Final = 2.0
 _POLL_S: Final = 0.02
 _UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged)
 _Reader = Callable[[str, Position], Awaitable[tuple[list[Write], Position]]]
-"""See :meth:`runtime.node.history.archiver.Archiver.committed`."""
+"""The type of a function that takes an incarnation and a log position, and returns the next
+committed writes with the position that it has reached. An example is
+:meth:`runtime.node.history.archiver.Archiver.committed`."""
 
 
 class Cursor(Struct, frozen=True, array_like=True):
-    """A place in the feed of one database. The batch ``number`` comes next, and is in the log after
-    the Raft index ``index`` of ``generation``."""
+    """A place in the change feed of one database. ``number`` is the number of the next batch to
+    deliver. The search for it begins after the Raft index ``index``, in the log of the Raft group's
+    ``generation``."""
 
     incarnation: str
     generation: int
@@ -61,8 +64,8 @@ class Cursor(Struct, frozen=True, array_like=True):
 
 
 class Committed(Struct, frozen=True, array_like=True):
-    """A batch that took effect. ``time`` is in Unix nanoseconds. ``effects`` has an entry for each
-    request, which is None if it is unknown."""
+    """A batch of writes that took effect. ``time`` is in Unix nanoseconds. ``effects`` has the
+    changed rows of each of its requests, or None for a request whose changes are unknown."""
 
     position: str
     time: int
@@ -71,13 +74,14 @@ class Committed(Struct, frozen=True, array_like=True):
 
 class Page(Struct, frozen=True):
     batches: list[Committed]
-    """Those that have changed nothing are left out."""
+    """The committed batches, in order. Batches that have changed nothing are left out."""
     cursor: Cursor
     more: bool = False
 
 
 class _Logged(NamedTuple):
-    """A batch in the log, which may have been fenced."""
+    """A batch as it appears in the Raft log. It may have had no effect, if a writer with a higher
+    fencing token had taken over."""
 
     position: Position
     time: int
@@ -86,8 +90,9 @@ class _Logged(NamedTuple):
 
 
 class _AtRest(NamedTuple):
-    """The number of batches of a hibernating database, at a version of its record. ``through`` is
-    a Raft index whose writes are all counted."""
+    """The cached batch count of a hibernating database, which is valid while its record has this
+    ``version``. It includes all writes up to the Raft index ``through``. ``sealed`` says that it
+    was read from the sealed replica, and not from history."""
 
     version: Version
     through: int
@@ -96,8 +101,9 @@ class _AtRest(NamedTuple):
 
 
 class Logs:
-    """The logs of this node's replicas. Methods raise :class:`Gap` if a cursor cannot be continued,
-    another :class:`HistoryError` if this member cannot answer now, and OSError."""
+    """Reads committed batches from the Raft logs and histories of this node's replicas. Methods
+    raise :class:`Gap` if writes after a cursor are no longer available, another
+    :class:`HistoryError` if this member cannot answer now, and OSError."""
 
     def __init__(
         self,
@@ -114,8 +120,9 @@ class Logs:
         self._at_rest.pop(incarnation, None)
 
     async def present(self, record: Record) -> Page:
-        """Return a cursor that follows every acknowledged write. A follower's own state would not
-        do, because its cursor could show a reader rows that were deleted before it began."""
+        """Return an empty page whose cursor lies after every acknowledged write. A follower first
+        has to catch up with its leader, because an earlier cursor could show a reader rows that
+        were deleted before it began to follow."""
         key = record.incarnation
         position = await self._histories.resolve(key, wake=False)
         with trio.move_on_after(_CATCH_UP_S):
@@ -132,11 +139,11 @@ class Logs:
         raise Unavailable("this replica is behind its leader")
 
     async def after(self, record: Record, cursor: Cursor, size: int = PAGE_BYTES) -> Page:
-        """Return the next batches after a cursor, as far as this member has them. For ``size``, see
-        :data:`PAGE_BYTES`."""
+        """Return a page with the next batches after ``cursor``, as far as this member has them. The
+        page ends once their changed rows have ``size`` bytes."""
         generation = record.generation.number
         if cursor.generation > generation:
-            raise Unavailable("this node is behind the one that has made the cursor")
+            raise Unavailable("this node is behind the node that has issued the cursor")
         # The count is read first, so that the log certainly reaches it.
         count, has_log = await self._count(record)
         if cursor.generation == generation and count <= cursor.number:
@@ -155,7 +162,7 @@ class Logs:
             page = await self._read(cursor, generation, count, read, size)
             complete = page.cursor.generation == generation and page.cursor.number >= count
             if not page.more and not complete:
-                raise _lacking()
+                raise _missing_writes_error()
             return page
 
         try:
@@ -167,21 +174,24 @@ class Logs:
         return await read_history(bucket=True)
 
     async def _read(
-        self, cursor: Cursor, generation: int, count: int, read: _Reader, size: int
+        self, cursor: Cursor, generation: int, count: int, read_writes: _Reader, size: int
     ) -> Page:
-        """Read on from a cursor, in history or in the replica's log. ``count`` is the number of
-        batches that the database was seen to have in ``generation``."""
-        at = Position(cursor.generation, cursor.index)
-        found = dict[int, _Logged]()
+        """Return the page of batches after ``cursor``. ``read`` fetches the writes, from the
+        history or from the replica's Raft log. ``count`` is the number of batches that the database
+        was seen to have in ``generation``."""
+        position = Position(cursor.generation, cursor.index)
+        by_number = dict[int, _Logged]()
         while True:
-            writes, reached = await read(cursor.incarnation, at)
+            writes, reached = await read_writes(cursor.incarnation, position)
             if reached.generation > generation:
                 raise Unavailable("the database has just been repaired, moved or restored")
-            if reached == at:
-                return _page(cursor, found, max(count, max(found, default=0)), at, size)
-            at = reached
-            await threads.run(_add, found, writes, at.generation, cursor.number)
-            page = _page(cursor, found, max(found, default=0), None, size)
+            if reached == position:
+                return _page(
+                    cursor, by_number, max(count, max(by_number, default=0)), position, size
+                )
+            position = reached
+            await threads.run(_add, by_number, writes, position.generation, cursor.number)
+            page = _page(cursor, by_number, max(by_number, default=0), None, size)
             if page.more:
                 return page
 
@@ -194,7 +204,7 @@ class Logs:
         files = self._directories.replica(record.creation.internal, key)
         if record.phase != "hibernating" or run is not None:
             if run is None or not run.ready or run.spec.generation != record.generation.number:
-                raise Unavailable("this replica does not run")
+                raise Unavailable("this replica is not running")
             try:
                 row = (await run.verify()).row
             except RqliteError as error:
@@ -202,66 +212,74 @@ class Logs:
             if row is None or row.head is None:
                 raise Unavailable("this replica has missed a write")
             return row.batches, True
-        known = self._at_rest.get(key)
-        if known is None or known.version != record.version or known.through < through:
-            kept = await threads.run(sealed_files.load, files)
-            index = 0 if kept is None else await threads.run(snapshot_index, files)
-            sealed = kept is not None and kept.seal == record.seal and index >= through
-            count = await (_batches(files.database) if sealed else self._count_in_history(record))
+        cached = self._at_rest.get(key)
+        if cached is None or cached.version != record.version or cached.through < through:
+            sealed_file = await threads.run(sealed_files.load, files)
+            index = 0 if sealed_file is None else await threads.run(snapshot_index, files)
+            sealed = (
+                sealed_file is not None and sealed_file.seal == record.seal and index >= through
+            )
+            count = await (
+                _count_in_file(files.database) if sealed else self._count_in_history(record)
+            )
             if self._run_of(key) is not None:
                 raise Unavailable("this replica is starting")
-            known = _AtRest(record.version, index if sealed else through, count, sealed)
-            self._at_rest[key] = known
-        return known.batches, known.sealed
+            cached = _AtRest(record.version, index if sealed else through, count, sealed)
+            self._at_rest[key] = cached
+        return cached.batches, cached.sealed
 
     async def _count_in_history(self, record: Record) -> int:
         name = f"{record.incarnation}.{randomness.name()}"
         path = self._directories.data_dir / past.DIRECTORY / name
         try:
             await self._histories.materialize_present(record, path, wake=False)
-            return await _batches(path)
+            return await _count_in_file(path)
         except Gap as gap:
             raise Unavailable(str(gap)) from None
         finally:
             path.unlink(missing_ok=True)
 
 
-async def _batches(*paths: Path) -> int:
-    def read() -> int:
+async def _count_in_file(*paths: Path) -> int:
+    def read_count() -> int:
         with outer.opened(*paths) as file:
             return file.state.batches
 
     try:
-        return await threads.run(read)
+        return await threads.run(read_count)
     except _UNREADABLE as error:
         raise Unavailable(f"this replica cannot be read now: {error}") from None
 
 
-def _add(found: dict[int, _Logged], writes: list[Write], generation: int, first: int) -> None:
-    """Add the batches from the number ``first`` on. Of each number, the highest fencing token
-    stays."""
+def _add(by_number: dict[int, _Logged], writes: list[Write], generation: int, first: int) -> None:
+    """Add the batches among ``writes`` whose numbers are at least ``first`` to ``by_number``. Of
+    several batches with the same number, the one with the highest fencing token is kept."""
     for write in writes:
         batch = commands.batch(write.command)
         if batch is not None and batch.number >= first:
-            earlier = found.get(batch.number)
+            earlier = by_number.get(batch.number)
             if earlier is None or batch.fencing_token >= earlier.fencing_token:
                 effects = [*map(commands.effect_of, batch.origins)]
                 position = Position(generation, write.index)
-                found[batch.number] = _Logged(position, write.time, batch.fencing_token, effects)
+                by_number[batch.number] = _Logged(
+                    position, write.time, batch.fencing_token, effects
+                )
 
 
 def _page(
-    cursor: Cursor, found: dict[int, _Logged], settled: int, end: Position | None, size: int
+    cursor: Cursor, by_number: dict[int, _Logged], settled: int, end: Position | None, size: int
 ) -> Page:
-    """Make a page of the batches with numbers below ``settled``. ``end`` is the end of the log, if
-    all of it was read. Raises :class:`Gap`."""
+    """Return a page of about ``size`` bytes at most, with the batches from ``cursor`` on whose
+    numbers are below ``settled``. Those are known to have taken effect. ``end`` is the position of
+    the log's end if all of it was read, and otherwise None. Raises :class:`Gap` if a batch is
+    missing."""
     batches: list[Committed] = []
     while cursor.number < settled:
         if size <= 0:
             return Page(batches, cursor, more=True)
-        if (logged := found.get(cursor.number)) is None:
-            if cursor.number < max(found, default=0):
-                raise _lacking()
+        if (logged := by_number.get(cursor.number)) is None:
+            if cursor.number < max(by_number, default=0):
+                raise _missing_writes_error()
             break
         position = logged.position
         if any(effect != Effect() for effect in logged.effects):
@@ -270,13 +288,13 @@ def _page(
         cursor = Cursor(cursor.incarnation, position.generation, position.index, cursor.number + 1)
     if end is None:
         return Page(batches, cursor)
-    # A batch that is not counted yet has to be read again. If its generation has ended, it was
-    # fenced.
-    pending = found.get(cursor.number)
+    # The next page has to read a batch again if it is not yet known to have taken effect, so the
+    # cursor stays before it. But if its generation has ended, the batch was fenced.
+    pending = by_number.get(cursor.number)
     if pending is not None and pending.position.generation == end.generation:
         end = Position(end.generation, pending.position.index - 1)
     return Page(batches, Cursor(cursor.incarnation, end.generation, end.index, cursor.number))
 
 
-def _lacking() -> Gap:
+def _missing_writes_error() -> Gap:
     return Gap("history no longer has all writes after this cursor")

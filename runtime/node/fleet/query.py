@@ -32,18 +32,22 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Request, Service, handles
 
 AT_A_TIME: Final = 50
-"""The most databases that are read together. Their results are held in memory."""
+"""The maximum number of databases that one scan queries. It is bounded because all their results
+are held in memory."""
 SHARED_BYTES: Final = 512 << 10
-"""The limit for each result of databases that are read together. A database with a larger result
-is read again by itself, so that a request never holds more than one large result."""
+"""The size limit in bytes for each database's result when several databases are queried together. A
+database with a larger result is queried again by itself, so that a request never holds more than
+one large result."""
 PAGE_BYTES: Final = 2 << 20
-"""A page takes no further result once it has this size."""
+"""A page of the response ends once its results have this many bytes."""
 PAGE_S: Final = 2.0
-"""A page takes no further databases after this time, so that its client can show progress."""
+"""A page of the response ends after this many seconds of work, so that the client can show
+progress."""
 
 
 class FleetQuery(Service):
-    """``max_result`` is the largest result of one database, in bytes of JSON."""
+    """Handles queries that run on many databases of an application. ``max_result`` is the size
+    limit for the result of one database, in bytes of JSON."""
 
     def __init__(
         self,
@@ -59,41 +63,50 @@ class FleetQuery(Service):
         self._max_result = max_result
 
     @handles(operations.QUERY_ALL)
-    async def query_all(self, given: operations.QueryAll, request: Request) -> operations.Results:
-        request.audited["sql"] = normalized([Statement(given.sql, lexer.verb(given.sql))]).shape
+    async def query_all(
+        self, arguments: operations.QueryAll, request: Request
+    ) -> operations.Results:
+        request.audited["sql"] = normalized(
+            [Statement(arguments.sql, lexer.verb(arguments.sql))]
+        ).shape
         state = self._node.state
-        if not given.app:
+        if not arguments.app:
             raise Rejected("an operator key has no application: name one as `app`", "bad-request")
         # A node that is cut off would miss new databases, and read others as they were before.
         if state.syncing or len(self._node.live()) < majority(len(state.known)):
             raise Rejected("this node reaches no majority of its cluster: retry", "unavailable")
         await self._store.load()
-        records = _matching(state, given.app, given.match)
-        del records[: bisect_right(records, given.cursor, key=lambda record: record.creation.name)]
+        records = _matching(state, arguments.app, arguments.match)
+        del records[
+            : bisect_right(records, arguments.cursor, key=lambda record: record.creation.name)
+        ]
 
-        items = await self._page(given, records[: given.limit])
+        items = await self._page(arguments, records[: arguments.limit])
         cursor = items[-1].database if len(items) < len(records) else None
         return operations.Results(items, len(records), cursor)
 
-    async def _page(self, given: operations.QueryAll, records: list[Record]) -> list[DatabaseRows]:
-        """Return the results of the first of these databases, as many as fit into a page."""
+    async def _page(
+        self, arguments: operations.QueryAll, records: list[Record]
+    ) -> list[DatabaseRows]:
+        """Query the databases in ``records`` in order, and return their results. Stop early when
+        the page has reached its limit of size or time."""
         items: list[DatabaseRows] = []
         size = 0
         until = trio.current_time() + PAGE_S
         # Results that do not fit into the page are discarded, and computed again for the next one.
         # So read only as many databases as are likely to fit. A later page begins with a single
         # one, because large results may have ended the page before it.
-        count = 1 if given.cursor else AT_A_TIME
+        count = 1 if arguments.cursor else AT_A_TIME
         while len(items) < len(records) and trio.current_time() < until:
             batch = records[len(items) : len(items) + count]
             is_shared = len(batch) > 1 and self._max_result > SHARED_BYTES
             findings = await self._run(
-                given, batch, SHARED_BYTES if is_shared else self._max_result
+                arguments, batch, SHARED_BYTES if is_shared else self._max_result
             )
             for record, finding in zip(batch, findings, strict=True):
                 complete = finding
                 if finding.too_large and is_shared:
-                    (complete,) = await self._run(given, [record], self._max_result)
+                    (complete,) = await self._run(arguments, [record], self._max_result)
                 items.append(_rows(record.creation.name, complete))
                 size += len(complete.result) + len(complete.error) + len(record.creation.name)
                 if size >= PAGE_BYTES:
@@ -103,30 +116,30 @@ class FleetQuery(Service):
         return items
 
     async def _run(
-        self, given: operations.QueryAll, records: list[Record], result_bytes: int
+        self, arguments: operations.QueryAll, records: list[Record], result_bytes: int
     ) -> list[QueryFinding]:
-        """Return a finding for each of these databases, in their order. Each is read with the
-        migrations that its next statement would apply."""
-        sets = self._store.of_app.get(given.app, ())
+        """Run the query on each of these databases, and return the results in the same order. A
+        database that lacks required migrations is queried as if it had them, but is not changed."""
+        sets = self._store.of_app.get(arguments.app, ())
         by_set = defaultdict[int, list[Record]](list)
         findings: dict[str, QueryFinding] = {}
         for record in records:
             if record.phase == "quarantined":
                 findings[record.creation.name] = QueryFinding(error="it is quarantined")
             else:
-                found = set_of(sets, record.creation.name)
-                by_set[-1 if found is None else sets.index(found)].append(record)
+                migration_set = set_of(sets, record.creation.name)
+                by_set[-1 if migration_set is None else sets.index(migration_set)].append(record)
         for place, members in by_set.items():
             migrations = MigrationSet("") if place < 0 else sets[place]
             plan = migrations.plan if migrations.target else Plan()
             query = Query(
-                given.sql,
-                msgspec.to_builtins(given.args),
+                arguments.sql,
+                msgspec.to_builtins(arguments.args),
                 plan,
                 migrations.target,
-                given.timeout,
+                arguments.timeout,
                 result_bytes,
-                big_integers_as_text=given.big_integers == "text",
+                big_integers_as_text=arguments.big_integers == "text",
             )
             report = await self._scanner.run(members, query)
             findings |= {finding.database: finding for finding in report.databases}
@@ -135,8 +148,8 @@ class FleetQuery(Service):
 
 
 def _matching(state: NodeState, app: str, match: str) -> list[Record]:
-    """Return a record for each name that matches, in their order. It is a quarantined one only if
-    the name has no other."""
+    """Return the records of the application's databases whose names match the pattern, sorted by
+    name. If several records have one name, one that is not quarantined is preferred."""
     records, _ = views.page(state, f"{app}/{re.split(r'[*?[]', match)[0]}", "", limits.BOUNDLESS)
     by_name: dict[str, Record] = {}
     for record in records:
@@ -159,5 +172,5 @@ def _rows(name: str, finding: QueryFinding) -> DatabaseRows:
     try:
         result = msgspec.json.decode(finding.result, type=_Result)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return DatabaseRows(name, error="its member gave no result")
+        return DatabaseRows(name, error="the node that read it gave no result")
     return DatabaseRows(name, result.columns, result.types, result.collations, result.rows)

@@ -1,9 +1,10 @@
-"""Copies this node's Raft logs and snapshots into its histories. It needs no message and no leader.
+"""Copies this node's Raft logs and snapshots into its histories. Each member does that by itself,
+without messages to other nodes, and whether or not the database has a leader.
 
-The engine requests that at each sleep. While a database is awake it happens around each snapshot,
-which is the only thing that cuts a log (H2), and in each sweep of the retention. So a write itself
-costs nothing more. The work runs in threads: hashing, compression and the disk release the
-interpreter's lock.
+The engine requests archiving whenever a database hibernates. An awake database is archived before
+and after each Raft snapshot, which is the only thing that truncates a log (H2), and in each sweep
+of the retention. So archiving adds no work to a write itself. It runs in threads, because hashing,
+compression and disk access release the interpreter's lock.
 """
 
 from __future__ import annotations
@@ -41,15 +42,18 @@ from runtime.node.rqlited.running import Run
 T = TypeVar("T")
 
 THREADS: Final = 8
-"""The number of threads for short work. Work on whole databases has as many again."""
+"""The size of each of the archiver's two thread pools. One is for short work, and the other for
+work that reads or writes a whole database."""
 CHECKPOINT_S: Final = 300.0
-"""An awake database gets no checkpoint until it has had writes for so long, or
-``CHECKPOINT_ENTRIES``. Otherwise a bulk load would read the whole file again and again."""
+"""An awake database gets no new checkpoint until the first writes after its last one are this many
+seconds old, or ``CHECKPOINT_ENTRIES`` log entries have followed. Otherwise a bulk load would have
+the whole file read again and again."""
 BEFORE_SNAPSHOT_S: Final = 2.0
-"""The longest that the snapshot of a small database waits for the archiver."""
+"""The maximum number of seconds for which a Raft snapshot waits for the log to be archived. A large
+database gets extra time on top of this."""
 KEPT_AT_REST: Final = 64
-"""The archived entries that the log of a hibernating replica keeps. A database hibernates with a
-snapshot only if all members have all entries, so no member needs older ones."""
+"""The number of already archived entries that stay in the Raft log when a replica hibernates. Few
+are enough, because a snapshot is taken at a hibernation only if all members have all entries."""
 _DURING_SNAPSHOT_S: Final = 0.25
 _STATUS_S: Final = 2.0
 _COMMITTED_BYTES: Final = 4 << 20
@@ -58,21 +62,23 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """How far one member can serve a database's history, and where the writes in its log end."""
+    """One member's report on a database: how far its Raft log is known to be committed, and where
+    the last write in that log is."""
 
     generation: int
     committed: int
     """The index up to which the member's history and log are known to be committed."""
     last_write: int | None
-    """An index after which the member's log has no write. It is None if the member has lost its
-    log, or cannot read it."""
+    """A Raft index after which the member's log has no write, committed or not. It is None if the
+    member has lost its log, or cannot read it."""
     running: bool
+    """Whether the member's rqlited is starting or running."""
 
 
 class Archiver:
-    """Adds segments to this node's histories. ``state`` is only read, and the nursery ``tasks``
-    outlives the callers. ``keep_s`` is the retention in seconds. Methods raise
-    :class:`HistoryError` and OSError."""
+    """Copies the Raft logs and snapshots of this node's replicas into their histories. ``state`` is
+    only read, and the nursery ``tasks`` must outlive all callers. ``keep_s`` is the retention of
+    history in seconds. Methods raise :class:`HistoryError` and OSError."""
 
     def __init__(
         self,
@@ -92,24 +98,30 @@ class Archiver:
         self._threads = trio.CapacityLimiter(THREADS)
         self._long_threads = trio.CapacityLimiter(THREADS)
         self._compared_bytes = 0
-        """The disk space that the comparisons in progress may take."""
+        """The temporary disk space, in bytes, that all running calls of :meth:`compare` may need
+        together."""
         self._held_snapshots: list[str] = []
-        """The incarnation of each task that needs a replica's snapshot to stay as it is."""
+        """The incarnations whose Raft snapshots must not change, because a checkpoint may be made
+        of them. Each is listed once for every task that needs this."""
         self.log_lock: Final = Locks()
-        """Held while the log is copied."""
+        """One lock for each history. It is held while the replica's Raft log is copied into that
+        history."""
         self.files_lock: Final = Locks()
-        """Held by whoever builds on files that retention might delete, and by retention."""
+        """One lock for each history. Retention holds it while it deletes segments. So does any task
+        that adds segments which depend on existing ones, so that those are not deleted
+        meanwhile."""
         self.growth: Final = Growth()
         self.on_segment: list[Callable[[str, Segment], None]] = []
         """Callbacks that get a history's id and each segment that this node adds to it."""
         self.on_gap: Callable[[str], None] = lambda _: None
+        """Called with the id of a history that may lack segments which other members have."""
         self.on_archived: Callable[[str, Position], None] = lambda _, __: None
-        """Is called when the archiver has archived writes of an awake database on its own
-        initiative."""
+        """Called with an incarnation and the position reached, after new writes of an awake
+        database were archived around a Raft snapshot, without a request from the engine."""
 
     def history(self, history: str) -> History:
-        """Return the local history with this id. Raises ValueError for an id that could lead out of
-        the directory."""
+        """Return this node's history with the id ``history``. Raises ValueError for a malformed id,
+        which as a path could lead out of the directory of histories."""
         if not HISTORY_ID.fullmatch(history):
             raise ValueError(f"{history[:64]!r} cannot be the id of a history")
         return History(self._directories.histories / history, self.growth.listed)
@@ -120,49 +132,60 @@ class Archiver:
         return await threads.run(work, *arguments, limiter=self._threads)
 
     async def long_thread(self, work: Callable[..., T], *arguments: object) -> T:
-        """Like :meth:`thread`, for work that grows with the database. It uses other threads, so it
-        never holds up a snapshot."""
+        """Like :meth:`thread`, but for work whose duration grows with the size of the database. It
+        uses a separate thread pool, so it never delays the archiving that a Raft snapshot waits
+        for."""
         return await threads.run(work, *arguments, limiter=self._long_threads)
 
     def cutoff(self) -> int:
-        """The beginning of the retention window, in Unix nanoseconds."""
+        """Return the oldest time that history must still be able to restore, which is now minus the
+        retention, in Unix nanoseconds."""
         return max(0, clock.earliest_ns() - round(self._keep_s * 1e9))
 
     def announce(self, history: str, *new: Segment | None) -> None:
+        """Call the ``on_segment`` callbacks for each of these new segments, except for idle
+        ones."""
         for segment in new:
             if segment is not None and segment.kind != "idle":
                 for subscriber in self.on_segment:
                     subscriber(history, segment)
 
     def discard(self, history: History, error: Damaged) -> None:
-        """Take a damaged segment out, and have it replaced from another member."""
+        """Remove the damaged segment that ``error`` names from the history, and request an intact
+        copy from another member."""
         log.error("segment damaged", incarnation=history.id, because=str(error))
         history.discard(error.segment)
         self.on_gap(history.id)
 
     def files(self, internal: str, incarnation: str, generation: int) -> ReplicaFiles | None:
-        """Return the replica's files, or None unless its directory holds this generation."""
+        """Return the paths of a replica's files, or None unless the replica on this disk belongs to
+        this generation."""
         files = self._directories.replica(internal, incarnation)
         return files if self._directories.generation(files) == generation else None
 
     # Generations.
 
     def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
-        """See :class:`protocol.effects.BeginGeneration`."""
+        """Record in the history that a new generation has begun, and set aside the stopped replica
+        of an older one. This runs the effect :class:`protocol.effects.BeginGeneration`."""
         self._linked(incarnation, self.history(incarnation).begin(generation))
         files = self._directories.replica(internal, incarnation)
         older = (self._directories.generation(files) or generation.number) < generation.number
         if older and self._run_of(incarnation) is None:
-            # This runs on the event loop. A majority has the end of the old log in its history.
+            # Do not sync, because this runs on the event loop. That is safe, since a majority of
+            # the members has the end of the old log in its history.
             self._directories.set_aside(files, durable=False)
 
     def superseded(self, files: ReplicaFiles, current: int) -> bool:
-        """Whether a replica that was set aside is of a generation before ``current``, and history
-        durably has all of its log. It blocks, and raises nothing."""
+        """Return whether a replica that was set aside can be deleted: it belongs to a generation
+        before ``current``, and history durably has all of its log. This blocks, and returns False
+        on an error."""
         history = self.history(files.incarnation)
         with suppress(HistoryError, OSError):
             if not files.witness.exists():
-                return False  # It may have diverged, and have rows that history cannot rebuild.
+                # The replica's snapshot was never verified, so it may have rows that history
+                # cannot rebuild.
+                return False
             if (number := self._directories.generation(files) or current) < current:
                 term, index = last_entry(files)
                 if history.timeline().holds(Origin(history.id, Position(number, index), term)):
@@ -171,15 +194,17 @@ class Archiver:
         return False
 
     def delete_superseded(self, incarnation: str, current: int) -> None:
-        """Delete the replicas that are :meth:`superseded`. It blocks."""
+        """Delete the set-aside replicas of a database that are older than the generation
+        ``current``, and whose contents history has (see :meth:`superseded`). This blocks."""
         for aside in self._directories.aside(incarnation):
             if self.superseded(aside.files, current):
                 shutil.rmtree(aside.place, ignore_errors=True)
                 self._directories.moves += 1
 
     async def link(self, incarnation: str) -> None:
-        """Make sure that a member's history has the link of its record's generation. So a link need
-        not be forced to the disk, and a member that joins has one too."""
+        """Create the ``link`` segment of the database's current generation if this node's history
+        lacks it, as after a crash or on a new member. The link says which contents the generation
+        starts with. Nothing is done if this node is not a member."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             return
         generation = replica.record.generation
@@ -195,7 +220,9 @@ class Archiver:
             self.on_gap(incarnation)
 
     async def log_end(self, internal: str, incarnation: str, generation: int) -> LogEnd | None:
-        """See :class:`protocol.effects.ReadLogEnd`. None: this node has no entry of it."""
+        """Store the rest of a stopped replica's Raft log in its history, and return the log's last
+        entry. Returns None if this node has no entry of that generation. This runs the effect
+        :class:`protocol.effects.ReadLogEnd`."""
         await self.link(incarnation)
         async with self.log_lock(incarnation):
             if (files := self.files(internal, incarnation, generation)) is None:
@@ -207,7 +234,10 @@ class Archiver:
     async def archive(
         self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
     ) -> list[Segment]:
-        """See :class:`protocol.effects.Archive`. The replica may run."""
+        """Copy the writes up to the committed index ``through`` from the replica's Raft log into
+        its history, and return the new segments. With ``checkpoint``, also make a checkpoint if one
+        is needed. rqlited may be running. This runs the effect
+        :class:`protocol.effects.Archive`."""
         await self.link(incarnation)
         history = self.history(incarnation)
         position = Position(generation, through)
@@ -235,8 +265,9 @@ class Archiver:
     async def archive_committed(
         self, internal: str, incarnation: str, generation: int, through: int, checkpoint: bool
     ) -> tuple[int, int]:
-        """Archive up to ``through``, or further if the files show that more is committed. Returns
-        that index, and one after which the log has no write."""
+        """Archive the Raft log up to the index ``through``, or further if the snapshot or the
+        history shows that more is committed. Returns the index that was reached, and the index of
+        the log's last write. If no write follows the first index, the two are equal."""
         files = self.files(internal, incarnation, generation)
         timeline = await self.thread(self.history(incarnation).timeline)
         through = max(through, timeline.archived(generation), snapshot_index(files) if files else 0)
@@ -248,8 +279,9 @@ class Archiver:
         return through, last_write
 
     async def first_write_time(self, replica: Replica, after: Position) -> float | None:
-        """When the first change after a position was made, in Unix seconds: a write in the history
-        or the log, committed or not, or the beginning of a generation. None: there is none."""
+        """Return the time of the database's first change after the position ``after``, in Unix
+        seconds, or None if there is none. A change is a write in this node's history or Raft log,
+        committed or not, or the start of a generation."""
         history = self.history(replica.incarnation)
         generation = replica.record.generation.number
 
@@ -270,16 +302,18 @@ class Archiver:
             files = self.files(replica.internal, replica.incarnation, generation)
             if files is None or not files.raft_log_bytes or after.generation > generation:
                 return None
-            known = after.index if after.generation == generation else 0
-            entry = next(_write_entries(files, max(known, timeline.archived(generation))), None)
+            after_index = after.index if after.generation == generation else 0
+            entry = next(
+                _write_entries(files, max(after_index, timeline.archived(generation))), None
+            )
             write = None if entry is None else write_of(entry)
             return None if write is None else write.time
 
         try:
-            found = await self.thread(lambda: history.read(find))
+            time_ns = await self.thread(lambda: history.read(find))
         except boltdb.Unreadable as error:
             raise HistoryError(str(error)) from None
-        return None if found is None else found / 1e9
+        return None if time_ns is None else time_ns / 1e9
 
     async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
         if self._reserve.spare() < files.file_bytes:
@@ -304,8 +338,9 @@ class Archiver:
         return run.files.incarnation in self._held_snapshots
 
     async def applied(self, files: ReplicaFiles) -> int:
-        """Return the highest index that this member knows to be committed (H1). If rqlited does not
-        respond, its last report counts, because a reader may have been given that position."""
+        """Return the highest Raft index that this member knows to be committed (H1). If rqlited
+        does not respond, the index that it last reported is used, because a reader may already have
+        been given that position."""
         if (run := self._run_of(files.incarnation)) is None:
             return snapshot_index(files)
         if run.ready:
@@ -315,9 +350,9 @@ class Archiver:
         return max(snapshot_index(files), run.known_committed)
 
     async def archive_running(self, incarnations: Iterable[str]) -> None:
-        """Archive the logs of those of these databases that run here. A database with few writes
-        may stay awake for months without a snapshot, and writes expire only from segments. Errors
-        are logged."""
+        """Archive the Raft log of each of these databases whose rqlited runs on this node. Errors
+        are logged. Without this, old writes could outlive the retention: they expire only from
+        segments, and a database with few writes may stay awake for months without a snapshot."""
         for incarnation in filter(self._run_of, incarnations):
             if self._reserve.shortage():
                 return
@@ -327,8 +362,9 @@ class Archiver:
                 log.warning("log not archived", incarnation=incarnation, because=str(error))
 
     async def progress(self, incarnation: str, *, archive: bool = False) -> Progress | None:
-        """Return this member's progress, or None if this node is not a member. With ``archive``,
-        all that it knows to be committed is archived durably first."""
+        """Return how far this node's Raft log of a database is committed, or None if this node is
+        not a member. With ``archive``, the committed entries are first copied durably into the
+        history."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             return None
         internal = replica.internal
@@ -339,7 +375,8 @@ class Archiver:
         if (files := self.files(internal, incarnation, number)) is None:
             await self.link(incarnation)
         else:
-            # A sleep without a seal takes no snapshot, but archives what was applied.
+            # History may reach further than the snapshot, because a hibernation without a seal
+            # takes no snapshot, but archives what was applied.
             earlier = await self.thread(
                 lambda: self.history(incarnation).timeline().archived(number)
             )
@@ -355,9 +392,10 @@ class Archiver:
         return Progress(number, committed, last_write if intact else None, run is not None)
 
     async def committed(self, incarnation: str, after: Position) -> tuple[list[Write], Position]:
-        """The writes after a position that this member knows to be committed, up to a few MiB, and
-        the position that they reach. A position of an earlier generation means the beginning of
-        the present one. Raises :class:`Gap` if this node lacks the first of them."""
+        """Return the next few MiB of writes after the position ``after`` that this member knows to
+        be committed, and the position from which to continue. If ``after`` is in an earlier
+        generation, reading starts at the beginning of the current one. Raises :class:`Gap` if this
+        node lacks those writes."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             raise Gap("this node has no replica of the database")
         generation = replica.record.generation
@@ -380,14 +418,14 @@ class Archiver:
             through = max(first, await self.applied(files))
 
         def read() -> tuple[list[Write], Position]:
-            found = list[Write]()
+            writes = list[Write]()
             size = 0
             source = partial(history.between, number) if archived else partial(log_writes, files)
             for write in source(first, through):
-                found.append(write)
+                writes.append(write)
                 if (size := size + len(write.command)) >= _COMMITTED_BYTES:
-                    return found, Position(number, write.index)
-            return found, Position(number, through)
+                    return writes, Position(number, write.index)
+            return writes, Position(number, through)
 
         return await self.thread(lambda: history.read(read) if archived else read())
 
@@ -399,8 +437,9 @@ class Archiver:
         return timeline.archived(self._directories.generation(files) or 0)
 
     async def compare(self, files: ReplicaFiles) -> None:
-        """Run :func:`comparison.compare`. A history that lacks the snapshot's position has no
-        writes to compare, so that is only logged."""
+        """Check that a stopped replica's snapshot has all writes that its history has, with
+        :func:`comparison.compare`, whose errors say what is wrong. If history cannot rebuild the
+        snapshot's position, there is nothing to compare, and only a warning is logged."""
         history = self.history(files.incarnation)
         generation = self._directories.generation(files) or 0
         # The copy has a write-ahead log while writes are replayed into it.
@@ -413,7 +452,8 @@ class Archiver:
                 compare = partial(comparison.compare, has_room=has_room)
                 await self.long_thread(compare, history, files, generation, threads.check_cancelled)
         except (ReplayFailed, ValueError) as error:
-            # History has the writes, so the snapshot must not pass. The next start tries again.
+            # History has the writes, so the snapshot must not be accepted unchecked. The next start
+            # of the replica tries again.
             raise OSError(f"its snapshot cannot be compared with its history: {error}") from None
         except HistoryError as error:
             log.warning("snapshot not compared", database=files.name, because=str(error))
@@ -423,17 +463,19 @@ class Archiver:
     # Around each snapshot (H2).
 
     async def before_snapshot(self, run: Run, kept: int) -> int:
-        """Archive the log before a snapshot cuts it, and return how many entries the snapshot has
-        to keep. That is ``kept``, or more if the archiver is still behind: half of ``kept`` is a
-        margin for the entries that arrive meanwhile. A replica that is about to hibernate gets no
-        more entries, and keeps little more than those that are not archived.
+        """Archive the Raft log before a snapshot truncates it, and return how many trailing entries
+        the log has to keep. That is ``kept``, or more if archiving is still behind: then it is the
+        unarchived entries, and half of ``kept`` as a margin for those that arrive meanwhile. A
+        replica that is about to hibernate gets no more entries, and keeps little more than the
+        unarchived ones.
 
         rqlited changes its only snapshot in place. Until that is synced, the history and the rest
         of the log are the only durable copy of the database, whatever ``history.keep`` is."""
         files = run.files
         generation = self._directories.generation(run.files)
-        # Below the reserve nothing is archived, so the log keeps all that history lacks. It may
-        # take only half of the reserve for that, because deletes need the rest.
+        # While free space is below the disk's reserve, nothing is archived, so the log keeps all
+        # entries that history lacks. Give that up once half of the reserve is used, because
+        # clients' deletes need the rest.
         if generation is None or 2 * self._reserve.free() < self._reserve.wanted:
             return kept
         history = self.history(files.incarnation)
@@ -460,8 +502,9 @@ class Archiver:
         if run.quiet:
             return left + min(kept, KEPT_AT_REST)
         self._tasks.start_soon(self._during_snapshot, run, generation)
-        # Few large entries are kept for the sake of followers. An only replica has none, and
-        # nobody could fill a gap in its history.
+        # If entries are large, `kept` is small, because it is chosen for the sake of followers. A
+        # database with one replica has no followers, and no other member could fill a gap in its
+        # history, so it gets a wider margin.
         margin = kept // 2 if run.spec.replicated else max(kept // 2, raft_log.BATCH)
         return max(kept, left + margin)
 
@@ -474,6 +517,8 @@ class Archiver:
             await trio.sleep(_DURING_SNAPSHOT_S)
 
     def after_snapshot(self, run: Run) -> None:
+        """Start a task that archives the log up to the new Raft snapshot, and makes a checkpoint of
+        the snapshot if one is due."""
         generation = self._directories.generation(run.files)
         # Skip a database that is going to sleep. The engine requests its archiving later, when the
         # members have compared their files.
@@ -509,7 +554,8 @@ class Archiver:
             log.warning("log not archived", database=files.name, because=str(error))
 
     async def compact(self, history: History, position: Position, cutoff: int) -> None:
-        """Make a checkpoint from history itself; see :meth:`History.compact`."""
+        """Add a checkpoint of ``position`` to a history by replaying its archived writes, without
+        using the replica. See :meth:`History.compact`."""
         async with self.files_lock(history.id):
             poll = threads.check_cancelled
             self.announce(
@@ -518,14 +564,15 @@ class Archiver:
 
 
 def is_behind_snapshot(files: ReplicaFiles, index: int) -> bool:
-    """Return whether the replica's snapshot may have writes after this index. Those must not be
-    read from the log, which may be cut there, or have entries that the leader has replaced (H1).
-    The snapshot with which a new database starts has no writes."""
+    """Return whether the replica's Raft snapshot may include writes after ``index``. Those must not
+    be read from the log, which may be truncated there, or have stale entries that the leader has
+    replaced (H1). The initial snapshot of a new database includes no writes."""
     return max(index, LOWEST_INDEX) < snapshot_index(files)
 
 
 def _checkpoint_due(history: History, files: ReplicaFiles, position: Position, cutoff: int) -> bool:
-    """Return whether an awake replica's snapshot, which has this position, gets a checkpoint."""
+    """Return whether a checkpoint should be made of an awake replica's Raft snapshot, which is at
+    ``position``."""
     try:
         plan = history.timeline().plan(Origin(history.id, position))
     except Gap:
@@ -539,13 +586,16 @@ def _checkpoint_due(history: History, files: ReplicaFiles, position: Position, c
 
 
 def _write_entries(files: ReplicaFiles, after: int) -> Iterator[boltdb.Entry]:
-    """The log's writes after an index, committed or not."""
+    """Yield the entries of the Raft log after the index ``after`` that are writes, committed or
+    not."""
     for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
         if entry.write() is not None:
             yield entry
 
 
 def _last_write(files: ReplicaFiles, after: int) -> int | None:
+    """Return the index of the last write in the Raft log, or ``after`` if no write follows that
+    index. Returns None if the log cannot be read."""
     try:
         return max((entry.index for entry in _write_entries(files, after)), default=after)
     except (OSError, boltdb.Unreadable):

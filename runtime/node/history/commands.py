@@ -24,14 +24,15 @@ _DOUBLE: Final = struct.Struct("<d")
 
 
 class Request(NamedTuple):
-    """One request to rqlited. Its statements are decoded on demand, by :func:`statement`."""
+    """The SQL statements of one Raft log entry, and whether rqlited runs them as a transaction.
+    They are still encoded, and :func:`statement` decodes each."""
 
     transaction: bool
     statements: list[bytes]
 
 
 def request(command: bytes) -> Request:
-    """The request in a write."""
+    """Decode the command of a write in the Raft log into its statements."""
     outer = dict(fields(command))
     if outer.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
         raise ValueError(f"rqlited's command of type {outer.get(1)} is not one that Torpor sends")
@@ -43,17 +44,20 @@ def request(command: bytes) -> Request:
 
 
 class LoggedBatch(NamedTuple):
-    """A batch in the log, with the fencing token and the count of batches that its writer had."""
+    """A batch of client requests, as decoded from the Raft log. ``fencing_token`` is that of the
+    writer that sent it, and ``number`` is how many batches the database had before this one."""
 
     fencing_token: int
     number: int
     origins: list[dict[str, Any]]
-    """What the gateway has noted of its requests; see :class:`runtime.common.sql.batch.Batch`.
-    Empty if it changes no row, because it is a stage, or has only its fence."""
+    """The gateway's description of each client request in the batch, such as its id, API key and
+    SQL; see :class:`runtime.common.sql.batch.Batch`. The list is empty if the batch changes no row,
+    because it only stages data for a later batch, or only checks the fencing token."""
 
 
 def batch(command: bytes) -> LoggedBatch | None:
-    """Return the batch in a write, or None for any other write, such as a takeover."""
+    """Decode the batch of client requests in a command from the Raft log. Returns None if the
+    command is not a batch, as when a new writer takes over the database."""
     statements = request(command).statements
     match statement(statements[0]) if statements else None:
         case (sql, [str(text)]) if after := position_in_fence(sql):
@@ -64,8 +68,9 @@ def batch(command: bytes) -> LoggedBatch | None:
 
 
 def time_of(command: bytes) -> int | None:
-    """Return the cluster's time at which a write was sent, in Unix nanoseconds. Returns None if it
-    has none, like the writes of 0.3.0. It raises nothing, because any command can be archived."""
+    """Return the cluster's time at which a command in the Raft log was sent, in Unix nanoseconds.
+    Returns None if it carries no time, as in 0.3.0, or is malformed. This never raises, so that any
+    command can be archived."""
     try:
         return time_in(statement(request(command).statements[0])[0])
     except (ValueError, IndexError):
@@ -73,13 +78,15 @@ def time_of(command: bytes) -> int | None:
 
 
 def origins(command: bytes) -> list[dict[str, Any]]:
-    """Return the :attr:`LoggedBatch.origins` of a write."""
-    found = batch(command)
-    return [] if found is None else found.origins
+    """Return the gateway's description of each client request in a command from the Raft log, or an
+    empty list if the command is not a batch."""
+    logged = batch(command)
+    return [] if logged is None else logged.origins
 
 
 def effect_of(origin: dict[str, Any]) -> Effect | None:
-    """Return the effect of a request, or None if none was logged, as by an earlier release."""
+    """Return the changed rows that are recorded in ``origin``, the logged description of one client
+    request. Returns None if none were recorded, as by an earlier release."""
     try:
         return msgspec.convert(origin.get("effect"), Effect | None)
     except msgspec.ValidationError:
@@ -87,7 +94,7 @@ def effect_of(origin: dict[str, Any]) -> Effect | None:
 
 
 def statement(data: bytes) -> tuple[str, list[Value]]:
-    """The text of a statement, and its positional arguments."""
+    """Decode one statement of a :class:`Request` into its SQL text and its positional arguments."""
     sql = ""
     args = list[Value]()
     for number, value in fields(data):

@@ -25,53 +25,62 @@ from runtime.node.history.segment import Segment
 from runtime.node.history.timeline import Plan, Timeline
 
 PERIODS: Final = 16
-"""A segment expires with its newest write, so a merge delays an expiry by up to one period."""
+"""The number of periods into which the retention window is divided. Only segments of the same
+period are merged. A merged segment expires with its newest write, so its older writes are kept for
+up to one period too long."""
 GROWTH: Final = 32
 """A history is compacted whenever it has grown by this many files."""
 CHECKPOINT_ENTRIES: Final = 50_000
 """The number of log entries whose replay takes long enough to justify a checkpoint."""
 _NEWEST: Final = 4
-"""This many of the newest ranges and checkpoints are left alone, because uploads, new checkpoints
-and most readers are using them."""
+"""Compaction leaves alone this many of the newest segments of writes, and of the newest
+checkpoints, because uploads, new checkpoints and most readers are using them."""
 _MOST_SOURCES: Final = 256
-"""The most segments that one merge reads. Others wait for the history's lock meanwhile."""
+"""The maximum number of segments in one merge. A merge holds the history's lock, so a larger one
+would keep other tasks waiting."""
 _MERGED_BYTES: Final = 16 << 20
-"""The most bytes that one merge reads, unless :data:`_MERGED_SHARE` of the history is more."""
+"""The maximum number of bytes that one merge reads. For a large history, the limit is the fraction
+:data:`_MERGED_SHARE` of its writes instead."""
 _MERGED_SHARE: Final = 1 / 32
 _EXPIRES_SOON_NS: Final = 3600 * 10**9
 
 
 class Window(NamedTuple):
-    """What a history has to keep: each moment after ``cutoff``, in Unix nanoseconds, and its
-    bookmarks. ``keep`` is the setting ``history.keep``, in nanoseconds."""
+    """The retention rules of one history. It must be able to restore every moment after ``cutoff``
+    (Unix nanoseconds), and every position in ``bookmarks``. ``keep`` is the setting
+    ``history.keep``, in nanoseconds."""
 
     cutoff: int
     keep: int
     bookmarks: Collection[Position]
 
     def period(self, segment: Segment) -> int:
-        """Return the number of the period that has a segment's newest write."""
+        """Return the number of the time period in which a segment's newest write falls. Each period
+        is ``keep / PERIODS`` long."""
         return segment.time // max(1, self.keep // PERIODS)
 
 
 class Merge(NamedTuple):
-    """Segments of one generation that a single segment is to replace."""
+    """A plan to replace several segments of one generation by a single segment with the same
+    writes."""
 
     sources: list[Segment]
-    """The ranges to read, in ascending order. Each touches or overlaps the one before it. If there
-    is only one, it is the result, and only has to be verified."""
+    """The segments to read, in ascending order. Each touches or overlaps the one before it. If
+    there is only one, it stays as the result of the merge, and only has to be verified."""
     duplicates: list[Segment]
-    """The ranges that lie within one of the sources."""
+    """Segments whose index range lies within that of a source, so that they can be deleted without
+    being read."""
 
     @property
     def replaced(self) -> list[Segment]:
-        """The segments to delete once the result is durable."""
+        """The segments to delete once the merged segment is durable."""
         return self.duplicates + (self.sources if len(self.sources) > 1 else [])
 
 
 class Growth:
-    """Tracks which histories are due for a compaction. It learns their sizes from the listings that
-    are made anyway, so an unused history costs nothing. Any thread may call it."""
+    """Tracks which histories have gained enough files to need a compaction. It learns their numbers
+    of files from listings that are made anyway, so an unused history costs nothing. Any thread may
+    call it."""
 
     def __init__(self) -> None:
         self._fewest: dict[str, int] = {}
@@ -79,7 +88,8 @@ class Growth:
         self._due: set[str] = set()
 
     def listed(self, history: str, files: int) -> None:
-        """Record that a listing has found this many files."""
+        """Record that a listing of a history has found this many files, and mark the history as due
+        for a compaction if it has grown by :data:`GROWTH` files."""
         fewest = self._fewest.get(history, 0)
         if files < fewest:
             self._fewest[history] = files
@@ -103,8 +113,9 @@ class Growth:
 
 
 def merges(timeline: Timeline, sizes: Mapping[Segment, int], window: Window) -> list[Merge]:
-    """Return merges that share no segment. Each leaves fewer files, and the caller plans again
-    until none is left. ``sizes`` has the bytes of the segments; an empty one may be missing."""
+    """Plan the next merges of a history, of which no two share a segment. Each reduces the number
+    of files. The caller runs them, and calls this again until it returns none. ``sizes`` has the
+    size of each segment in bytes, and may omit empty segments."""
     generations = defaultdict[tuple[str, int], list[Segment]](list)
     for segment in timeline.published():
         if segment.kind in ("writes", "idle"):
@@ -125,8 +136,9 @@ def merges(timeline: Timeline, sizes: Mapping[Segment, int], window: Window) -> 
 
 
 def _widest(ranges: Iterable[Segment]) -> dict[Segment, list[Segment]]:
-    """Return the ranges that lie within no other, in ascending order, each with those that lie
-    within it. The order is total, so two nodes never delete each other's choice."""
+    """Map each segment whose index range lies within no other to the segments whose ranges lie
+    within its own, in ascending order. Ties are broken in the same way on every node, so two nodes
+    never each delete the copy that the other one keeps."""
 
     def order(segment: Segment) -> tuple[int, int, bool, int]:
         return segment.after, -segment.through, segment.empty, segment.time
@@ -177,8 +189,9 @@ def _groups(
 
 
 def _separate(earlier: Segment, later: Segment, window: Window) -> bool:
-    """Return whether two neighbours must stay in different files. That is so if writes are missing
-    between them (H3), or if a bookmark needs the earlier one and would keep both for ever."""
+    """Return whether two consecutive segments must not be merged. That is so if writes are missing
+    between them (H3), or if a bookmark points into the earlier one, and would keep the merged file
+    for ever."""
     start = Position(earlier.generation, earlier.after)
     bookmarked = any(start < position <= earlier.position for position in window.bookmarks)
     return bookmarked or earlier.through < later.after
@@ -188,8 +201,8 @@ def _separate(earlier: Segment, later: Segment, window: Window) -> bool:
 
 
 def surplus_checkpoints(timeline: Timeline, window: Window) -> list[Segment]:
-    """Return the checkpoints to delete, children first. Each of them can be rebuilt from an earlier
-    checkpoint and the writes in between."""
+    """Return the checkpoints that can be deleted, newest first, so that none is deleted before one
+    that builds on it. Each can be rebuilt from an earlier checkpoint and the writes in between."""
     checkpoints = timeline.checkpoints()
     kept = {*checkpoints[-_NEWEST:], *_irreplaceable(timeline, window), *_spaced(timeline, window)}
     for position in window.bookmarks:
@@ -200,9 +213,9 @@ def surplus_checkpoints(timeline: Timeline, window: Window) -> list[Segment]:
 
 
 def _irreplaceable(timeline: Timeline, window: Window) -> Iterator[Segment]:
-    """Yield the checkpoints that the writes before them do not replace. That includes those whose
-    writes expire soon: another node may be deleting these from the bucket at this moment, because
-    it has seen the checkpoint there (H8)."""
+    """Yield the checkpoints that cannot be rebuilt from the previous checkpoint and the writes in
+    between. That includes those whose preceding writes expire soon: another node may be deleting
+    these writes from the bucket right now, because it has seen the checkpoint there (H8)."""
     soon = window.cutoff + min(_EXPIRES_SOON_NS, window.keep // PERIODS)
     checkpoints = timeline.checkpoints()
     # Without the cluster's time, this node cannot tell which writes expire soon.
@@ -215,10 +228,11 @@ def _irreplaceable(timeline: Timeline, window: Window) -> Iterator[Segment]:
 
 
 def _spaced(timeline: Timeline, window: Window) -> Iterator[Segment]:
-    """Yield one checkpoint of each period, so that the writes before it can expire, and one base if
-    the period has any. A busy database keeps more, so that a restore replays about half as many
-    entries as it goes back. Only bases and their children count, because a deeper checkpoint would
-    keep its whole chain."""
+    """Yield the checkpoints to keep so that they are spread over time: one in each period, which
+    lets the writes before it expire, and a full one if the period has any. A busy database keeps
+    more, so that a restore replays about half as many log entries as it goes back. Only full
+    checkpoints and their direct children are chosen, because a deeper one would keep all its
+    ancestors."""
     shallow = [segment for segment in timeline.checkpoints() if len(timeline.chain(segment)) <= 2]
     periods: set[int] = set()
     periods_with_base: set[int] = set()
@@ -237,9 +251,10 @@ def _spaced(timeline: Timeline, window: Window) -> Iterator[Segment]:
 
 
 def stale_head(timeline: Timeline, cutoff: int) -> Position | None:
-    """Return the head if it needs a new checkpoint, or else None. Without one, pages and writes
-    from before ``cutoff`` (Unix nanoseconds) would keep deleted rows for ever: a hibernating
-    database makes no checkpoint, and one with few writes may take months."""
+    """Return the newest restorable position if it depends on segments from before ``cutoff`` (Unix
+    nanoseconds), and so needs a new checkpoint. Otherwise return None. Without that checkpoint, the
+    old segments could keep deleted rows for ever: a hibernating database makes no checkpoints, and
+    one with few writes may make none for months."""
     if (head := timeline.head()) is None:
         return None
     plan = timeline.plan(Origin(timeline.history, head))
@@ -253,6 +268,7 @@ def is_stale(plan: Plan, history: str, cutoff: int) -> bool:
     if [segment.kind for segment in needed] in ([], ["checkpoint"]):
         return False
     expired = [segment for segment in needed if segment.time <= cutoff]
-    # A young fork goes on sharing the checkpoints of its source, however old these are.
+    # A young fork keeps sharing the checkpoints of its source, however old these are. It needs its
+    # own once any other segment has expired, or if it has no newer segment at all.
     shared = all(segment.kind == "checkpoint" and segment.history != history for segment in expired)
     return not shared or expired == needed

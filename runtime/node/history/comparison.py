@@ -1,4 +1,5 @@
-"""Compares a snapshot that has no witness with its replica's own history.
+"""Checks a replica's Raft snapshot against the replica's own history. This is done for a snapshot
+that has no *witness*, which is the file that records that the node has verified and synced it.
 
 Up to Torpor 0.4.0, a power cut could put old contents under a snapshot's new index. History still
 has the lost writes, so it can replace such a snapshot. But the replica may have served since, and
@@ -31,7 +32,8 @@ from runtime.node.history.segment import Write, read_pages
 from runtime.node.rqlited import contents, verification
 
 _STATE_BYTES: Final = STATE_ROOT * PAGE
-"""The row of the table ``state`` is within so many bytes at the beginning of an outer file."""
+"""The first this many bytes of rqlited's database file contain the only row of Torpor's table
+``state``."""
 
 
 def compare(
@@ -44,7 +46,8 @@ def compare(
 ) -> None:
     """Check that the snapshot of a stopped replica has all writes that history has up to its index.
     This blocks. ``poll`` is called often, and may raise to cancel. Unless the disk ``has_room`` for
-    a copy of the database, only the heads are compared, and not the pages.
+    a copy of the database, the pages are not compared, but only the *heads*: the random numbers in
+    the table ``state``, which every change replaces.
 
     Raises:
         LacksWrites: History's state at that index can replace the snapshot without a loss.
@@ -68,8 +71,8 @@ def compare(
         copy = Path(scratch, "db.sqlite")
         expected = _row_at(history, start, copy, poll)
         last_change = start
-        # Whether the snapshot is a state that history has passed through. Without any write after
-        # the start, it cannot be a later one.
+        # `is_ancestor` says whether the snapshot has a state that history has passed through. If
+        # history has no write after `start`, the snapshot cannot be ahead of it, and counts too.
         is_ancestor = actual.head == expected.head or next(writes(), None) is None
         for write in writes():
             before = expected
@@ -82,7 +85,8 @@ def compare(
                 return
             raise OSError("it differs from its history: make room for two copies of the database")
         if expected.head != actual.head:
-            # That computation assumes that SQLite has accepted every batch. A replay is exact.
+            # `row_after` assumes that SQLite has accepted every batch, so confirm the difference by
+            # a real replay.
             history.materialize(Origin(history.id, start), copy, poll)
             replay(copy, (write.command for write in writes()))
             expected = row_of(copy)
@@ -103,8 +107,9 @@ def compare(
 
 
 def _first_position(history: History, files: ReplicaFiles, end: Position) -> Position:
-    """Return the oldest position from which history has all writes up to ``end``. If an earlier
-    snapshot had a witness, the writes before that one are left out."""
+    """Return the position at which the comparison starts: the oldest link or checkpoint from which
+    history has all writes up to ``end``. If an earlier snapshot was verified, it is instead the
+    last such position at or before that snapshot."""
     timeline = history.timeline()
     starts = [
         segment.position
@@ -121,14 +126,16 @@ def _first_position(history: History, files: ReplicaFiles, end: Position) -> Pos
 
 
 class _FirstPages(io.BytesIO):
-    """A file that discards what is written beyond :data:`_STATE_BYTES`."""
+    """An in-memory file that keeps only its first :data:`_STATE_BYTES` bytes, and discards writes
+    beyond them."""
 
     def write(self, data: Any, /) -> int:
         return super().write(data[: max(0, _STATE_BYTES - self.tell())])
 
 
 def _row_at(history: History, position: Position, scratch: Path, poll: Callable[[], None]) -> Row:
-    """Compute the row of a position. That writes only a few pages to the file ``scratch``."""
+    """Return the row that the table ``state`` has at ``position``, without building the whole
+    database. Only its first few pages are written, to the file ``scratch``."""
     plan = history.timeline().plan(Origin(history.id, position))
     pages = _FirstPages(empty_file())
     read_pages(((history.file(segment), segment) for segment in plan.chain), pages, poll)
@@ -141,7 +148,9 @@ def _row_at(history: History, position: Position, scratch: Path, poll: Callable[
 
 
 def _are_equal(snapshot: Path, copy: Path) -> bool:
-    """Compare all pages, because a torn snapshot can have the right head."""
+    """Return whether two database files have the same contents, or False if one is unreadable. All
+    pages are compared, because a snapshot that a power cut has left half written can still have the
+    right ``state`` row."""
     try:
         return contents.digest_of_file(snapshot) == contents.digest_of_file(copy)
     except contents.Unreadable:
@@ -149,7 +158,8 @@ def _are_equal(snapshot: Path, copy: Path) -> bool:
 
 
 def _head_after_log(files: ReplicaFiles, row: Row) -> int | None:
-    """Return the head that the replica reaches if it starts from a snapshot with this row."""
+    """Return the ``head``, which identifies the database's contents, that the replica would have
+    after applying its Raft log to a snapshot whose ``state`` row is ``row``."""
     for write in log_writes(files, snapshot_index(files), last_entry(files)[1]):
         row = row_after(row, write.command)
     return row.head

@@ -1,4 +1,5 @@
-"""One history on one disk: a flat directory of segments. All calls block, and raise OSError.
+"""Stores the history of one database on this node's disk, as a flat directory of segment files. All
+calls block, and may raise OSError.
 
 No segment belongs to two histories: a fork has hard links or copies of what it needs. So retention
 looks at one directory, and to erase a history is to delete it.
@@ -37,37 +38,41 @@ from runtime.node.rqlited import verification
 T = TypeVar("T")
 
 CHAIN: Final = 32
-"""The most checkpoints that follow a base in one chain."""
+"""The maximum number of incremental checkpoints that are stacked on one full checkpoint."""
 _FEW_WRITES: Final = 1 / 8
-"""Writes are few while their bytes are at most this share of the checkpoints that they follow."""
+"""No new checkpoint is needed while the writes since the last one take at most this fraction of the
+bytes of that checkpoint's chain, and the database's size has changed by at most this fraction."""
 _ENTRY_BYTES: Final = 16 << 10
-"""Replaying a log entry takes about as long as a checkpoint needs for so many bytes of a file."""
+"""Replaying one log entry takes about as long as checkpointing this many bytes of a database."""
 _SMALL_FILE: Final = 1 << 20
-"""The checkpoint of a file below this size takes less time than the start of a replay."""
+"""For a database below this size in bytes, making a checkpoint is faster than starting the process
+that replays writes."""
 DAMAGED: Final = ".damaged"
-"""Ends the name of a segment that has failed its checksums."""
+"""The suffix that is added to the file name of a segment that was found to be corrupt."""
 _ABANDONED_S: Final = 86400.0
-"""After this time without a change, a draft or a damaged segment is deleted."""
+"""An unfinished or damaged segment file is deleted when it has not changed for this many
+seconds."""
 
 
 class _Hole(Exception):
-    """The log lacks the entries before this index."""
+    """The Raft log has a gap: one or more entries just before ``index`` are missing or erased."""
 
     def __init__(self, index: int) -> None:
         self.index = index
 
 
 def write_of(entry: boltdb.Entry) -> Write | None:
-    """Return the write in an entry of the Raft log, or None if it has none. An entry of 0.3.0 has
-    only the time of its leader's clock."""
+    """Return the write in an entry of the Raft log, or None if the entry is not a write. The
+    write's time is the cluster's time in its command. Torpor 0.3.0 recorded none, so the time at
+    which the leader appended the entry is used instead."""
     if (command := entry.write()) is None:
         return None
     return Write(entry.index, commands.time_of(command) or entry.time(), command)
 
 
 def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
-    """The writes of ``(after, through]`` in a replica's log. Raises :class:`Gap` unless it has all
-    these entries, and OSError."""
+    """Yield the writes among the entries ``(after, through]`` of a replica's Raft log. Raises
+    :class:`Gap` if the log lacks any of these entries, and OSError."""
     try:
         yield from _writes(files, after, through)
     except _Hole as hole:
@@ -75,25 +80,26 @@ def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]
 
 
 def _tail(files: ReplicaFiles, after: int, end: LogEnd) -> Iterator[Write]:
-    """Yield the log's writes from ``after`` to ``end``. A tail is named by its last term, so this
-    raises :class:`Gap` if a later leader has replaced the last entry meanwhile."""
+    """Yield the writes in the Raft log after the index ``after``, up to and including ``end``. The
+    resulting segment is named after the term of ``end``, so this raises :class:`Gap` if a later
+    leader has replaced that entry meanwhile."""
     yield from log_writes(files, after, end.index)
     if [entry.term for entry in _entries(files, end.index, end.index)] != [end.term]:
         raise Gap(f"a leader has replaced entry {end.index} of the Raft log")
 
 
 def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
-    wanted = after + 1
-    for entry in _entries(files, wanted, through):
-        if entry.index != wanted:
+    next_index = after + 1
+    for entry in _entries(files, next_index, through):
+        if entry.index != next_index:
             raise _Hole(entry.index)
-        wanted += 1
+        next_index += 1
         if entry.is_erased():
             # Otherwise a history that has lost this write would record that there was none.
-            raise _Hole(wanted)
+            raise _Hole(next_index)
         if (write := write_of(entry)) is not None:
             yield write
-    if wanted <= through:
+    if next_index <= through:
         raise _Hole(through + 1)
 
 
@@ -105,8 +111,9 @@ def _entries(files: ReplicaFiles, first: int, last: int) -> Iterator[boltdb.Entr
 
 
 def last_entry(files: ReplicaFiles) -> tuple[int, int]:
-    """Return the term and index of the end of a stopped replica's log. A damaged log raises
-    :class:`HistoryError`, because taking its snapshot for the end would lose writes."""
+    """Return the term and index of the last entry of a stopped replica's Raft log, or those of its
+    snapshot if that is newer. A damaged log raises :class:`HistoryError`, because falling back to
+    the snapshot would lose writes."""
     try:
         last = [(entry.term, entry.index) for entry in islice(boltdb.backwards(files.raft_log), 1)]
     except FileNotFoundError:
@@ -117,7 +124,8 @@ def last_entry(files: ReplicaFiles) -> tuple[int, int]:
 
 
 class _Listing:
-    """The last listing of a directory. Its timeline is reused while the names stay the same."""
+    """Caches the file names of one history directory, and the :class:`Timeline` built from them.
+    The timeline is rebuilt only when the names change."""
 
     def __init__(self, path: Path) -> None:
         self.lock = threading.Lock()
@@ -131,8 +139,10 @@ _listing_of: Final = lru_cache(256)(_Listing)
 
 
 class History:
-    """The directory ``path``, whose name is the history's id. It is made on demand. ``on_listed``
-    is called with that id and the number of segments, in whichever thread lists them."""
+    """The history of one database on this disk. It is stored in the directory ``path``, which is
+    named after the history's id and is created when first needed. After each listing of the
+    directory, ``on_listed`` is called in the listing thread with that id and the number of
+    segments."""
 
     def __init__(
         self, path: Path, on_listed: Callable[[str, int], None] = lambda _, __: None
@@ -145,7 +155,8 @@ class History:
         return [*self.timeline().segments]
 
     def timeline(self) -> Timeline:
-        """Return what the directory has now. The caller must not change the result."""
+        """List the directory, and return the timeline of its segments. The result is cached and
+        shared, so the caller must not change it."""
         listing = _listing_of(self.path)
         with listing.lock:
             try:
@@ -159,8 +170,9 @@ class History:
             return listing.timeline
 
     def read(self, reader: Callable[[], T]) -> T:
-        """Call a function that lists and reads segments. If one of them is replaced in between, the
-        function is called again."""
+        """Call ``reader``, which lists and reads segments, and return its result. If it raises
+        FileNotFoundError and the set of segments has changed meanwhile, as after a compaction, it
+        is called again."""
         while True:
             before = self.timeline().segments
             try:
@@ -180,7 +192,7 @@ class History:
             for entry in entries:
                 with suppress(FileNotFoundError):
                     if entry.is_file():
-                        total += (found := entry.stat()).st_size // max(1, found.st_nlink)
+                        total += (stat := entry.stat()).st_size // max(1, stat.st_nlink)
         return total
 
     def create(self) -> None:
@@ -195,10 +207,11 @@ class History:
     # From a replica.
 
     def archive(self, files: ReplicaFiles, generation: int, through: int) -> list[Segment]:
-        """Copy the log's writes up to ``through``, which must be committed (H1). rqlited may run.
-        Returns the new segments. If the log no longer has all of them, because the leader sent a
-        snapshot, that becomes a checkpoint, and a gap is left before it. Raises
-        :class:`HistoryError`."""
+        """Copy the writes that are not archived yet from a replica's Raft log into this history, up
+        to the index ``through``, which must be committed (H1). Returns the new segments. rqlited
+        may be running meanwhile. If the log lacks some of the entries, because the leader has sent
+        a snapshot instead, that snapshot is stored as a checkpoint, and the history has a gap
+        before it. Raises :class:`HistoryError`."""
         timeline = self.timeline()
         archived = timeline.archived(generation)
         if through <= archived:
@@ -216,8 +229,10 @@ class History:
         return new
 
     def keep_tail(self, files: ReplicaFiles, generation: int) -> LogEnd | None:
-        """The end of a replica's log; None if it has no entry. What is not archived yet becomes a
-        provisional tail. Raises :class:`HistoryError`, also if rqlited runs and cuts the log."""
+        """Store all of a replica's Raft log in this history, and return the log's last entry, or
+        None if it is empty. Entries that may not be committed go into a provisional ``tail``
+        segment. Raises :class:`HistoryError`, also if a running rqlited truncates the log
+        meanwhile."""
         term, index = last_entry(files)
         if not index:
             return None
@@ -268,12 +283,18 @@ class History:
         return new
 
     def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
-        """Store the replica's newest snapshot. Returns None if no write is new since the last
-        checkpoint, if that one :meth:`suffices`, or if rqlited changes the snapshot meanwhile. It
-        never reads the live file (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no
-        more children, so that deleted rows leave with it. A damaged snapshot is not stored, because
-        history is what repairs it. It is marked as suspect, and the result is None. One that may be
-        torn is not stored either."""
+        """Store the replica's newest Raft snapshot as a checkpoint, and return the new segment.
+
+        The live database file is never read (P36). A full checkpoint that is older than ``cutoff``
+        (Unix nanoseconds) is not built on any more, so that it can expire with its deleted rows.
+
+        Nothing is stored, and the result is None, in these cases:
+
+        - There is no new write since the last checkpoint, or that one still :meth:`suffices`.
+        - rqlited changes the snapshot while it is being read.
+        - The snapshot is damaged, or a power cut may have left it half written. History has to stay
+          intact, because it is what repairs snapshots. A damaged one is also marked as suspect.
+        """
         if (source := snapshot_file(files)) is None or verification.may_be_torn(files):
             return None
         position = Position(generation, int(source.name.split("-")[1]))
@@ -290,11 +311,11 @@ class History:
             latest = max(times)
 
         def state() -> object:
-            found = source.stat()
+            stat = source.stat()
             wal = source.with_name(f"{source.name}-wal")
             if snapshot_file(files) != source or (wal.exists() and wal.stat().st_size):
                 raise FileNotFoundError(source)
-            return found.st_ino, found.st_size, found.st_mtime_ns
+            return stat.st_ino, stat.st_size, stat.st_mtime_ns
 
         before = None
         try:
@@ -312,7 +333,7 @@ class History:
             raise HistoryError(f"the snapshot of {files.name} cannot be used: {error}") from None
 
     def suffices(self, plan: Plan, file_bytes: int, cutoff: int) -> bool:
-        """Return whether a plan has too few writes after its checkpoints to justify another one.
+        """Return whether the checkpoints in ``plan`` are recent enough that no new one is needed.
 
         A checkpoint reads the whole file, which has ``file_bytes`` at the plan's position. So it
         waits for an amount of writes that is proportional to the size, unless it would let segments
@@ -347,17 +368,18 @@ class History:
         cutoff: int = 0,
         unchanged: Callable[[], bool] = lambda: True,
     ) -> Segment | None:
-        """Durably store a SQLite file as the checkpoint of ``position``, whose last write was at
-        ``latest``. Returns None if it is not ``unchanged()`` afterwards. Raises ValueError if it is
-        no SQLite file."""
+        """Durably store the SQLite file ``source`` as the checkpoint of ``position``, and return
+        the new segment. ``latest`` is the time of its last write, in Unix nanoseconds. If
+        ``unchanged()`` is false after the file was read, nothing is stored and the result is None.
+        Raises ValueError if ``source`` is not a SQLite file."""
         self.create()
         with source.open("rb", 0) as file, segments.draft(self.path) as path:
             pages = segments.hash_pages(file)
-            parent, known = self._parent(position, cutoff)
-            numbers = pages.changed(known)
+            parent, parent_pages = self._parent(position, cutoff)
+            numbers = pages.changed(parent_pages)
             if (
-                known is None
-                or known.size != pages.size
+                parent_pages is None
+                or parent_pages.size != pages.size
                 or 2 * len(numbers) > len(pages.changed(None))
             ):
                 parent = ""
@@ -373,6 +395,8 @@ class History:
         return segment
 
     def _parent(self, position: Position, cutoff: int) -> tuple[str, Pages | None]:
+        """Return the id and the page hashes of the checkpoint on which a new one at ``position``
+        should build, or ``("", None)`` if the new one has to store all pages."""
         timeline = self.timeline()
         earlier = [
             checkpoint for checkpoint in timeline.checkpoints() if checkpoint.position < position
@@ -391,22 +415,26 @@ class History:
     # Generations.
 
     def pin(self, generation: Generation) -> None:
-        """Keep from retention what this generation would need, until it or a later one begins."""
-        self._mark(generation, "pin")
+        """Create a ``pin`` segment for a proposed generation. It stops retention from deleting the
+        segments that the generation would start from, until this or a later generation begins."""
+        self._create_marker(generation, "pin")
 
     def begin(self, generation: Generation) -> Segment | None:
-        """Link a published generation to its origin, which promotes the tail through its end.
-        Returns the link if it is new."""
-        link = self._mark(generation, "link")
-        # The link is not synced here, because the record can recreate the current link. It has to
-        # be on the disk only when the next generation is pinned.
+        """Record that a generation has begun, by creating the ``link`` segment that names its
+        origin. The link also makes the previous generation's provisional tail count as committed.
+        Returns the link, or None if it existed already."""
+        link = self._create_marker(generation, "link")
+        # The link is not synced here, because the current link can be recreated from the database's
+        # record. It has to be on the disk only when the next generation is pinned.
         if link is not None:
             for segment in self.segments():
                 if segment.kind == "pin" and segment.generation <= generation.number:
                     self.file(segment).unlink(missing_ok=True)
         return link
 
-    def _mark(self, generation: Generation, kind: segments.Kind) -> Segment | None:
+    def _create_marker(self, generation: Generation, kind: segments.Kind) -> Segment | None:
+        """Create the empty ``link`` or ``pin`` segment of a generation, and return it. Returns None
+        if the generation already has a link, or a segment of this kind."""
         number = generation.number
         index = generation.index
         origin = generation.origin
@@ -421,8 +449,8 @@ class History:
         return mark
 
     def adopt(self, source: History, wanted: Iterable[Segment]) -> None:
-        """Hard-link these segments of another history on this disk. :meth:`sync` makes that
-        durable."""
+        """Add the segments ``wanted`` of the history ``source`` to this one, as hard links, or as
+        copies if linking fails. Call :meth:`sync` afterwards to make them durable."""
         self.create()
         for segment in wanted:
             if segment.empty:
@@ -444,28 +472,32 @@ class History:
     # Reading.
 
     def writes(self, step: Step) -> Iterator[Write]:
-        """Yield the writes of one step, in ascending order. Raises :class:`Damaged`."""
+        """Yield the writes of ``step.segment`` that lie in the step's range of Raft indexes, in
+        ascending order. Raises :class:`Damaged`."""
         segment, after, through = step
         if after < through:
             indexes = range(after + 1, through + 1)
             yield from segments.read_entries(self.file(segment), segment, indexes)
 
     def first_contents(self, generation: Generation) -> Origin:
-        """Return where this history has the contents with which a generation begins. That is its
-        origin until the link is written. After that the origin expires like any earlier position,
-        even if the generation has never run."""
+        """Return the position from which to build a generation's initial contents: the generation's
+        own first position if this history can build that, and otherwise its origin. Once the
+        generation's link is written, the origin may expire, even if the generation has never
+        run."""
         start = Origin(self.id, generation.start)
         return start if self.timeline().holds(start) else generation.origin
 
     def size(self, origin: Origin) -> int:
-        """An estimate of the database's bytes, without materializing it: those of its checkpoint,
-        and of the compressed writes after that. Raises :class:`Gap` and :class:`Damaged`."""
+        """Estimate the size in bytes of the database at ``origin``, without building it. The
+        estimate is its size at the last checkpoint plus the compressed size of the later writes.
+        Raises :class:`Gap` and :class:`Damaged`."""
         plan = self.timeline().plan(origin)
         pages = sum(segments.file_size(self.file(segment), segment) for segment in plan.chain[-1:])
         return pages + self._written(plan)
 
     def _written(self, plan: Plan) -> int:
-        """Estimate the compressed bytes of a plan's writes. A segment may have others as well."""
+        """Estimate the compressed size in bytes of the writes that a plan replays. A segment of
+        which the plan needs only a part counts in proportion."""
         sizes = self.sizes(step.segment for step in plan.steps)
         return sum(
             sizes.get(segment, 0) * (through - after) // max(1, segment.through - segment.after)
@@ -473,7 +505,8 @@ class History:
         )
 
     def between(self, generation: int, after: int, through: int) -> Iterator[Write]:
-        """The writes of ``(after, through]``. Raises :class:`Gap` and :class:`Damaged`."""
+        """Yield the archived writes of a generation that have the Raft indexes
+        ``(after, through]``. Raises :class:`Gap` if any are missing, and :class:`Damaged`."""
         timeline = self.timeline()
         if not timeline.covers(generation, after, through):
             raise Gap(
@@ -487,9 +520,10 @@ class History:
     def materialize(
         self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
     ) -> None:
-        """Write the outer file at ``origin`` to ``path`` atomically. Its contents are synced, but
-        its name is not. Its header says WAL mode. ``poll`` is called often, and may raise to
-        cancel. Raises :class:`Gap`, :class:`Damaged` and :class:`ReplayFailed`."""
+        """Build the SQLite file that rqlited had at ``origin`` (the outer file), in WAL mode, and
+        atomically put it at ``path``. The file is synced, but its directory is not. ``poll`` is
+        called often, and may raise to cancel. Raises :class:`Gap`, :class:`Damaged` and
+        :class:`ReplayFailed`."""
         plan = self.timeline().plan(origin)
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
             file = Path(scratch, "db.sqlite").absolute()
@@ -516,13 +550,15 @@ class History:
     # Compacting and deleting.
 
     def sizes(self, wanted: Iterable[Segment]) -> dict[Segment, int]:
-        """Return the bytes of each of these segments that has contents."""
+        """Return the file size in bytes of each of these segments. Segments of the kinds that are
+        always empty are left out."""
         files = {segment: self.file(segment) for segment in wanted if not segment.empty}
         return {segment: file.stat().st_size for segment, file in files.items()}
 
     def join(self, sources: Sequence[Segment]) -> Segment:
-        """Return an intact segment with all writes of the sources of a
-        :class:`runtime.node.history.compaction.Merge`. Raises :class:`Damaged`."""
+        """Merge consecutive segments of writes into one new segment, verify its file, and return
+        it. A single source is only verified and returned. The sources are not deleted. Raises
+        :class:`Damaged`."""
         joined = first = sources[0]
 
         def writes() -> Iterator[Write]:
@@ -540,8 +576,9 @@ class History:
         return joined
 
     def delete(self, needless: Iterable[Segment]) -> None:
-        """Delete these segments, in this order. The directory is synced first, because they may be
-        replaced by an idle range, a link or an adopted segment, which are not durable yet."""
+        """Delete these segments, in this order. The directory is synced first, so that a crash
+        cannot lose their replacements: idle segments, links and hard links are not synced when they
+        are created."""
         needless = [*needless]
         if needless:
             sync_directory(self.path)
@@ -550,15 +587,16 @@ class History:
                 self.file(segment).unlink(missing_ok=True)
 
     def discard(self, name: str) -> None:
-        """Take a damaged segment out of the history, so that an intact copy can take its place."""
+        """Rename the damaged segment file ``name`` so that listings ignore it, and an intact copy
+        can take its place."""
         with suppress(FileNotFoundError):
             self.path.joinpath(name).rename(self.path / f"{name}{DAMAGED}")
 
     def prune(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
-        """Delete what no moment after ``cutoff`` (Unix nanoseconds) and no bookmark needs, and
-        return that."""
+        """Delete and return the segments that are not needed to restore any moment after ``cutoff``
+        (Unix nanoseconds) or any bookmark. Old unfinished and damaged files are deleted too."""
         needless = self.timeline().needless(cutoff, bookmarks)
-        # Delete in reverse order, so that a child goes before its parent.
+        # Delete the newest first, so that no checkpoint is left without the one that it builds on.
         self.delete(reversed(needless))
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):
@@ -568,8 +606,9 @@ class History:
         return needless
 
     def compact(self, position: Position, cutoff: int, poll: Callable[[], None]) -> Segment | None:
-        """Make a checkpoint of ``position`` by replaying its writes. It is a base if the present
-        one is older than ``cutoff``. Raises as :meth:`materialize`."""
+        """Build the database at ``position`` from this history, and store it as a new checkpoint.
+        That is a full checkpoint if the previous full one is older than ``cutoff`` (Unix
+        nanoseconds). Raises the same errors as :meth:`materialize`."""
         origin = Origin(self.id, position)
         needed = self.timeline().plan(origin).segments
         # A link has the time at which this member learned of its generation, which may be long

@@ -1,4 +1,5 @@
-"""Why history cannot give what was requested. Each text is one line for the user."""
+"""The errors of reading or changing a database's history. Each message is one line, and is shown to
+the user."""
 
 from __future__ import annotations
 
@@ -8,15 +9,16 @@ class HistoryError(Exception):
 
 
 class Gap(HistoryError):
-    """A position or time is not in history. The text names what is missing (H3)."""
+    """History cannot rebuild the database at the requested position or time. The message names what
+    is missing (H3)."""
 
 
 class Expired(Gap):
-    """The position or time is older than all that is kept."""
+    """The requested position or time is older than the oldest state that history still keeps."""
 
 
 class NotCreated(Gap):
-    """The time is before the creation of the database."""
+    """The requested time is before the creation of the database."""
 
 
 class NotYet(Gap):
@@ -24,7 +26,8 @@ class NotYet(Gap):
 
 
 class Damaged(HistoryError):
-    """A file fails its checksums. ``segment`` is its name."""
+    """A segment file is corrupt, for example because it fails a checksum. ``segment`` is the name
+    of the file."""
 
     def __init__(self, segment: str, because: str) -> None:
         super().__init__(f"the history segment {segment} is damaged: {because}")
@@ -36,9 +39,10 @@ class ReplayFailed(HistoryError):
 
 
 class Unavailable(HistoryError):
-    """Too few members or sources have responded. A later attempt may succeed."""
+    """Too few of the nodes or buckets that have the history have responded. A later attempt may
+    succeed."""
 
 
 class Unsettled(Unavailable):
-    """The database has stopped with writes that no member knows to be committed. Its next wake
-    decides."""
+    """The database has stopped, and its logs end with writes that no member knows to be committed.
+    Its newest state is unknown until it is woken, and Raft commits or discards them."""

@@ -1,4 +1,4 @@
-"""Builds the services of history and of its bucket."""
+"""Creates the services that keep database histories and back them up, and adds them to a node."""
 
 from __future__ import annotations
 
@@ -43,7 +43,8 @@ from runtime.node.services.local_node import LocalNode
 
 @frozen
 class HistoryParts:
-    """The parts of history that run the engine's effects."""
+    """The history services that the node calls directly to run the engine's effects. ``bucket`` is
+    None if no backup is configured."""
 
     histories: Histories
     prebuilds: Prebuilds
@@ -67,7 +68,8 @@ def add_history(
     submit: Submit,
     tasks: trio.Nursery,
 ) -> HistoryParts:
-    """Add the services to the node.
+    """Create all history and backup services, add them to ``node``, and return those that run the
+    engine's effects.
 
     Args:
         objects: Returns a new client of the bucket. It is None if there is no bucket.
@@ -162,7 +164,8 @@ def add_history(
 
 
 def _applying(state: NodeState, supervisor: Supervisor) -> dict[str, int]:
-    """The generation of each database whose rqlited follows or leads here, by incarnation."""
+    """Return the generation number of each database whose Raft log this node is applying, by
+    incarnation. Those are the replicas whose rqlited is ready, and whose data is not lost."""
     replicas = state.replicas
     return {
         key: replicas[key].record.generation.number

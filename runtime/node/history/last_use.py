@@ -1,4 +1,4 @@
-"""Remembers across restarts since when each hibernating database is unused.
+"""Remembers across restarts when each hibernating database was last used.
 
 The engine counts ``history.evict_after`` on a clock that ends with its process. So the node writes
 the engine's times to one file now and then, by the cluster's time, and reports them after a start.
@@ -31,13 +31,15 @@ log = structlog.stdlib.get_logger("history")
 
 class _Use(NamedTuple):
     time: float
-    """Unix seconds."""
+    """When the database was last used, in Unix seconds."""
     version: tuple[int, int]
-    """The generation and the epoch of the record then. Any later wake changes them."""
+    """The generation and the epoch in the database's record when this was saved. Any later wake
+    changes them, which shows that ``time`` is out of date."""
 
 
 class LastUse(Service):
-    """Saves and restores the times. Only a node that evicts has this service."""
+    """Saves to a file when each hibernating database was last used, and reports those times to the
+    engine after a restart. It runs only if ``history.evict_after`` is set."""
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
@@ -71,14 +73,16 @@ class LastUse(Service):
         self._restored = True
 
     def _version(self, incarnation: str) -> tuple[int, int] | None:
-        """Return the :attr:`_Use.version` of a database, or None unless it hibernates."""
+        """Return the generation and the epoch of a hibernating database, or None if it is unknown
+        or does not hibernate."""
         record = self._node.state.records.get(incarnation)
         if record is None or record.phase != "hibernating":
             return None
         return record.version.generation, record.version.epoch
 
     async def flush(self) -> None:
-        if not self._restored:  # The file has older times than the engine.
+        # Do not overwrite the file before the engine has been given the earlier times in it.
+        if not self._restored:
             return
         state = self._node.state
         offset = clock.latest() - (self._node.clock() + state.config.evict_after) / 1e6

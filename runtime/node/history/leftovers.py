@@ -1,4 +1,4 @@
-"""Deletes what an application no longer uses, after the retention or when it is too much.
+"""Deletes data that an application no longer uses, once it has expired or takes too much space.
 
 That is the histories of its dropped databases, and its replicas that were set aside. Both are kept
 for days (R8), so repeatedly filling and dropping databases could fill the disk. Together
@@ -36,10 +36,12 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
 FILES: Final = 4
-"""A leftover counts with the size of its database, or with the size of its files divided by this
-number if that is more. The files usually take twice the database's size."""
+"""Towards its application's limit, a leftover counts with the size of its database, or with the
+size of all its files divided by this number if that is more. The files usually take twice the
+database's size."""
 _ASIDE_S: Final = 86400.0
-"""A replica that was set aside is kept at least so long, whatever the retention."""
+"""A replica that was set aside expires after this many seconds, or after ``history.keep`` if that
+is longer."""
 _POLL_S: Final = 2.0
 _AGAIN_S: Final = 60.0
 """Seconds between two sweeps when nothing has changed. Within this time a new limit takes effect,
@@ -50,28 +52,32 @@ log = structlog.stdlib.get_logger("history")
 
 @frozen
 class Kept:
-    """A dropped database's history, or a replica that was set aside."""
+    """A leftover on this node's disk: the history of a dropped database, or a replica that was set
+    aside."""
 
     app: str
     incarnation: str
     since: float
-    """Unix seconds."""
+    """When the database was dropped, or the replica was set aside, in Unix seconds."""
     size: int
-    """Bytes of the database."""
+    """The size of the database, in bytes."""
     files: int
-    """Bytes on the disk."""
+    """The total size of the leftover's files on the disk, in bytes."""
     aside: Aside | None = None
+    """The replica that was set aside, or None for a dropped database."""
 
 
 def over_limit(
     kept: Iterable[Kept], limit: Callable[[str], int], living: Set[str], needed: Set[str]
 ) -> Iterator[Kept]:
-    """What does not fit. The newest of each application always does.
+    """Yield the leftovers to delete so that each application stays within its limit. Newer
+    leftovers are kept in preference to older ones, and each application keeps at least one.
 
     Args:
-        limit: The bytes that an application may keep; 0: no limit.
-        living: The incarnations that go first: old replicas of existing databases, expired forks.
-        needed: Incarnations that never go.
+        limit: Returns the bytes that an application may keep, or 0 for no limit.
+        living: The incarnations whose leftovers are deleted before all others. Those are existing
+            databases, and dropped forks that had a time to live.
+        needed: The incarnations whose leftovers must not be deleted.
     """
     held = Counter[str]()
     for leftover in sorted(
@@ -89,8 +95,9 @@ def over_limit(
 
 @define
 class Leftovers(Service):
-    """The task that deletes leftovers. ``keep_s`` is the retention in
-    seconds, and ``limit`` is as for :func:`over_limit`."""
+    """Deletes the histories of dropped databases, and replicas that were set aside. ``keep_s`` is
+    their retention in seconds. ``limit(app)`` returns the bytes of them that an application may
+    keep, or 0 for no limit."""
 
     node: LocalNode
     directories: Directories
@@ -127,10 +134,10 @@ class Leftovers(Service):
         notes = dict(self.dropped.notes)
         records = self.node.state.records
         if scan:
-            found = await threads.run(self.directories.aside)
+            aside_replicas = await threads.run(self.directories.aside)
             self._aside = {
                 aside.place: self._aside.get(aside.place) or await threads.run(_measure, aside)
-                for aside in found
+                for aside in aside_replicas
             }
         self._files = {
             key: self._files.get(key) or await threads.run(self.histories.history(key).usage)
@@ -155,8 +162,11 @@ class Leftovers(Service):
                 moved or leftover.since + keep_s <= now or await self._superseded(leftover)
             ):
                 needless.append(leftover)
-        first = records.keys() | {key for key, note in notes.items() if note.expires}
-        for leftover in (*needless, *over_limit({*kept} - {*needless}, self.limit, first, needed)):
+        deleted_first = records.keys() | {key for key, note in notes.items() if note.expires}
+        for leftover in (
+            *needless,
+            *over_limit({*kept} - {*needless}, self.limit, deleted_first, needed),
+        ):
             try:
                 await self._delete(leftover)
             except OSError as error:
@@ -165,8 +175,9 @@ class Leftovers(Service):
                 )
 
     async def _superseded(self, kept: Kept) -> bool:
-        """Return whether a replica that was set aside is superseded, and can be deleted early.
-        Without this check, each restore would leave a whole copy of the database behind."""
+        """Return whether a replica that was set aside can be deleted early, because it belongs to
+        an earlier generation, and history has all of its contents. Without this check, each restore
+        would leave a whole copy of the database behind."""
         record = self.node.state.records.get(kept.incarnation)
         archiver = self.histories.archiver
         if record is None or kept.aside is None:

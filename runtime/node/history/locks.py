@@ -8,6 +8,8 @@ import trio
 
 
 class Locks:
+    """Call an instance with the id of a history to get that history's lock."""
+
     def __init__(self) -> None:
         self._locks = WeakValueDictionary[str, trio.Lock]()
 

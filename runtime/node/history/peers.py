@@ -29,17 +29,19 @@ _PROGRESS = "history progress"
 _LIST = "history list"
 _READ = "history read"
 _NAMES: Final = 3000
-"""Names in one response. Each has at most 255 bytes."""
+"""The maximum number of segment names in one response to a listing. Each name has at most 255
+bytes."""
 _PIECE: Final = bounds.REQUEST_BYTES
 _RESPONSE_S: Final = 5.0
 _PIECE_S: Final = 30.0
 _TRANSFERS: Final = 4
-"""The most pieces that are in flight to this node. The limit leaves half of a peer's requests for
-other uses."""
+"""The maximum number of pieces of segments that this node downloads at one time. That is half of
+the concurrent requests that a peer allows, so that the rest stays free for other uses."""
 
 
 class Source(Protocol):
-    """A place that has histories: another node, or the bucket. Raises :class:`HistoryError`."""
+    """Somewhere that segments can be listed and downloaded from, such as another node or the
+    bucket. Its methods raise :class:`HistoryError`."""
 
     async def segments(self, history: str) -> list[Segment]: ...
 
@@ -48,7 +50,8 @@ class Source(Protocol):
 
 
 class Network(Protocol):
-    """See :class:`runtime.node.network.network.Network`."""
+    """The part of :class:`runtime.node.network.network.Network` that this module needs: serving
+    requests from other nodes, and sending requests to them."""
 
     def serve(self, kind: str, handler: Handler) -> None: ...
 
@@ -85,7 +88,8 @@ class Peers:
             raise Unavailable(str(error)) from None
 
     async def progress(self, peer: str, history: str, *, archive: bool) -> Progress | None:
-        """See :meth:`Archiver.progress`."""
+        """Request from the node ``peer`` how far its Raft log of a database is committed. Returns
+        None if it is not a member. See :meth:`Archiver.progress`."""
         request = _Request(history, archive=archive)
         response = await self.request(peer, _PROGRESS, request, _RESPONSE_S)
         return _decode(response, tuple[Progress | None])[0]
@@ -118,7 +122,8 @@ class Peers:
 
 @frozen
 class OtherNode:
-    """Another node as a :class:`Source`."""
+    """Lists and downloads the segments that the node ``peer`` has. It implements
+    :class:`Source`."""
 
     peers: Peers
     peer: str

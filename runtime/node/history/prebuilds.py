@@ -1,4 +1,5 @@
-"""Builds the file of a large origin on a member, before the bootstrap that needs it.
+"""Builds a large database's file from history ahead of time (a *prebuild*), before a member needs
+it to bootstrap a new Raft group, as after a restore, a fork or an import.
 
 For gigabytes that takes minutes, in which a bootstrap would hold up the database's clients. A
 prebuild only saves that time, and promises nothing. If it fails, or its member restarts or is of an
@@ -34,18 +35,20 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Erased, Service
 
 LARGE: Final = 16 << 20
-"""The bytes from which a database is prebuilt. A smaller one is built and woken in about a second,
-so it serves like any database that hibernates, and takes no slot until it is used."""
+"""A database of at least this many bytes is prebuilt. A smaller one is built and woken in about a
+second, so it is left hibernating until its first query."""
 KEPT_S: Final = 300.0
-"""Seconds after its last order for which a finished file waits for a bootstrap."""
+"""A finished file that no bootstrap takes is deleted this many seconds after it was finished or
+last requested."""
 _FILE: Final = "origin.sqlite"
 
 log = structlog.stdlib.get_logger("history")
 
 
 class Order(msgspec.Struct, frozen=True):
-    """An order to prebuild a generation that may not be published yet. It is repeated to poll.
-    ``sources`` have its origin, and ``size`` is the largest estimate of its bytes so far."""
+    """A request to a member to build the initial database file of a generation, which may still be
+    only proposed. The sender repeats it to poll for progress. ``sources`` are the nodes that have
+    the segments, and ``size`` is the largest estimate of the file's bytes so far."""
 
     incarnation: str
     generation: Generation
@@ -54,9 +57,10 @@ class Order(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """A member's response to an order. ``size`` and ``written`` are bytes. ``ended`` means that
-    there is nothing to wait for, although the prebuild may have failed. ``is_full`` means that
-    none was begun, because the member's disk has no room for the database."""
+    """A member's response to an :class:`Order`. ``size`` is its estimate of the file's bytes, and
+    ``written`` the bytes built so far. ``ended`` means that there is nothing to wait for: the build
+    has finished, failed or was skipped. ``is_full`` means that it was skipped for lack of disk
+    space."""
 
     size: int
     written: int = 0
@@ -71,11 +75,12 @@ class _Build:
     size: int
     ended: trio.Event = Factory(trio.Event)
     scope: trio.CancelScope = Factory(trio.CancelScope)
-    """The directory is deleted when this scope is cancelled."""
+    """Cancelling this scope stops the build, and deletes the directory ``place``."""
 
 
 class Prebuilds(Service):
-    """This node's prebuilds. The nursery ``tasks`` outlives all services."""
+    """Builds database files on this node when an :class:`Order` arrives, and keeps them until a
+    bootstrap takes them. The nursery ``tasks`` must outlive all services."""
 
     def __init__(
         self,
@@ -91,14 +96,15 @@ class Prebuilds(Service):
         self._reserve = reserve
         self._tasks = tasks
         self._builds: dict[tuple[str, Origin], _Build] = {}
-        """By incarnation and origin. An origin always has the same contents (H1)."""
+        """The running and finished builds, by incarnation and origin. That key is enough, because
+        an origin always has the same contents (H1)."""
         self.orders: Final = PeerQuery(node.network, node.peer, "prebuild", Report, self._on_order)
-        """Its subject is an :class:`Order` in JSON."""
+        """Sends an :class:`Order`, encoded as JSON, to other nodes, and collects their reports."""
 
     async def take(self, incarnation: str, origin: Origin, path: Path) -> bool:
-        """Move the prebuilt file of this origin to ``path``, as soon as it is finished. Returns
-        False if there is none. The file's contents are synced, but its name is not. Raises
-        OSError."""
+        """Wait until the prebuild of this origin has finished, and move its file to ``path``.
+        Returns False if there is no such prebuild, or if it has failed. The file is synced, but its
+        directory is not. Raises OSError."""
         if (build := self._builds.get((incarnation, origin))) is None:
             return False
         await build.ended.wait()
@@ -137,8 +143,9 @@ class Prebuilds(Service):
         return Report(build.size, await threads.run(_written, build.place))
 
     async def _size(self, order: Order) -> int:
-        """Estimate the bytes of the origin. History counts recent writes by their compressed size,
-        or lacks them, so the present size of the origin's database counts too."""
+        """Estimate the size in bytes of the file to build. The estimate from history may be too
+        low, because recent writes are compressed or missing there. So this returns the largest of
+        that estimate, the order's, and the current size of the source database."""
         origin = order.generation.origin
         history = self._histories.history(order.incarnation)
         source = self._state.replicas.get(origin.history)
@@ -156,16 +163,18 @@ class Prebuilds(Service):
         return await threads.run(estimate)
 
     def _lacks_room(self, size: int) -> bool:
-        """Return whether the disk is known to have no room for two more copies. rqlited copies the
-        file when it starts, and an old replica may still be there by then."""
+        """Return whether the disk is known to have no room for two copies of a file of ``size``
+        bytes. Two are needed because rqlited copies the file when it starts, and an old replica may
+        still be there by then."""
         try:
             return self._reserve.spare() < 2 * size
         except OSError:
             return False
 
     def _is_needless(self, order: Order) -> bool:
-        """Return whether no bootstrap would take the file. A member that does not know a new
-        database yet soon will."""
+        """Return whether no bootstrap would use the ordered file, because the database was dropped,
+        or this member has already started that generation. An unknown database is assumed to be
+        new, and about to be announced."""
         replica = self._state.replicas.get(order.incarnation)
         if replica is None:
             return directory.dropped(self._state, order.incarnation)

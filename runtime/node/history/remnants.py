@@ -1,4 +1,4 @@
-"""Removes the copies of old rows that a replica has beside its pages.
+"""Removes old rows that linger in a replica outside the tenant's tables, in two places.
 
 Later writes displace both kinds of copies, but an idle database would keep them for ever.
 
@@ -44,32 +44,39 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
 Submit = Callable[[str, str, bytes, float], Awaitable[bytes]]
-"""Has a gateway worker run a request, given its application, endpoint, body and timeout."""
+"""A function that has a gateway worker run a request, and returns the response's body. Its
+arguments are the application, the endpoint, the request's body, and a timeout in seconds."""
 
 _POLL_S: Final = 5.0
 _SWEEP_S: Final = 3600.0
 _WITHOUT_HISTORY_S: Final = 3600.0
-"""Takes the place of a ``history.keep`` of 0."""
+"""The retention, in seconds, that this module uses if ``history.keep`` is 0."""
 _SMALL_LOG: Final = 256 << 10
 _LOG_SHARE: Final = 1 / 4
-"""A sealed replica keeps a Raft log of up to :data:`_SMALL_LOG` bytes, or this share of its
-database file. So a database with a few writes in each wake seldom pays for a rewrite."""
+"""A sealed replica's Raft log is rewritten for its size only if it exceeds both :data:`_SMALL_LOG`
+bytes and this fraction of the database file. So a database with a few writes in each wake seldom
+pays for a rewrite."""
 _EXPIRY_S: Final = 60.0
 _KEYS_READ: Final = 1000
+"""The maximum number of idempotency keys that one check reads. If it finds no rows in their stored
+results, it assumes that the last key has some."""
 _OUTCOME_BYTES: Final = 4096
-"""Outcomes beyond this number or size are not read, and are assumed to have rows."""
+"""The stored result of an idempotency key is not read if it has more than this many bytes. It is
+assumed to contain rows."""
 _UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged, boltdb.Unreadable)
 
 log = structlog.stdlib.get_logger("history")
 
 
 class _NeedsSnapshot(Exception):
-    """A stopped replica's log has writes that follow its snapshot."""
+    """A stopped replica's Raft log cannot be emptied yet, because it has writes that its snapshot
+    does not include."""
 
 
 class Remnants(Service):
-    """Sweeps this node's replicas. ``keep_s`` is the retention of history, and ``key_ttl_s`` that
-    of idempotency keys."""
+    """Periodically removes old rows from the Raft logs and the idempotency keys of this node's
+    replicas. ``keep_s`` is the retention of history, and ``key_ttl_s`` that of idempotency keys,
+    both in seconds."""
 
     def __init__(
         self,
@@ -90,13 +97,15 @@ class Remnants(Service):
         self._keep_s = keep_s or _WITHOUT_HISTORY_S
         self._key_ttl_s = key_ttl_s
         self._postponed: set[str] = set()
-        """The replicas that have had writes since the last sweep, or were awake or in use at it.
-        Waiting for the next sweep would not do, because an hourly job may have them awake each
-        time."""
+        """The incarnations whose Raft logs are checked again at the next poll, because they have
+        new writes, or were awake or busy at the last check. Waiting for the next hourly sweep would
+        not do, because a client's hourly job may have them awake each time."""
         self._woken = TTLCache[str, None](math.inf, self._keep_s, trio.current_time)
-        """The databases that were recently woken for a snapshot."""
+        """The incarnations that were woken within the last ``keep_s`` seconds to take a Raft
+        snapshot."""
         self._oldest: dict[str, tuple[Version, float]] = {}
-        """The last result of :func:`_oldest_rows` for each database, with its record's version."""
+        """For each incarnation, a cache of :func:`_oldest_rows`: the version of the database's
+        record at the last call, and the result."""
         archiver.on_segment.append(lambda history, _: self._postponed.add(history))
 
     async def run(self) -> None:
@@ -157,10 +166,14 @@ class Remnants(Service):
                     log.info("woken for a snapshot", incarnation=files.incarnation)
 
     def _rewrite(self, files: ReplicaFiles, generation: int, *, sealed: bool) -> None:
+        """Rewrite a stopped replica's Raft log without its old entries, if the log is old or large,
+        and both the snapshot and history have those entries. This blocks. Raises
+        :class:`_NeedsSnapshot` if an old log has writes after the snapshot."""
         if self._directories.generation(files) != generation:
             return
         last = (files.compacted if files.compacted.exists() else files.marker).stat().st_mtime
-        # The order of two dates would prove nothing, because the clock may have been wrong.
+        # Any difference between the two times counts as a change of the log. Their order would
+        # prove nothing, because the clock may have been wrong.
         changed = files.raft_log.stat().st_mtime
         is_old = changed != last and clock.file_age(min(last, changed)) >= self._keep_s
         is_large = files.raft_log_bytes > max(_SMALL_LOG, files.file_bytes * _LOG_SHARE)
@@ -180,9 +193,11 @@ class Remnants(Service):
         if history.timeline().archived(generation) < index:
             self._postponed.add(files.incarnation)
             return
-        log_check.verify_snapshot(files)  # Afterwards nothing would show that it lacks an entry.
+        # Verify the snapshot now, because without the log nothing would show that it lacks a write.
+        log_check.verify_snapshot(files)
         if (contents := boltdb.compacted(files.raft_log, term, index)) is not None:
-            # A range without writes is not durable by itself, and could not be archived again.
+            # Sync the history first. An idle segment is not synced when it is created, and could
+            # not be archived again once the log's entries are gone.
             history.sync()
             write_atomic(files.raft_log, contents, private=True)
             files.compacted.touch()
@@ -202,7 +217,8 @@ class Remnants(Service):
         if version != record.version or not hibernates:
             oldest = await self._archiver.thread(_oldest_rows, files)
             self._oldest[record.incarnation] = record.version, oldest
-        # Wait for a second period, in which a database that is in use deletes the key by itself.
+        # Wait for twice the keys' lifetime, because a database that is in use deletes its expired
+        # keys by itself.
         if oldest + 2 * self._key_ttl_s > clock.earliest():
             return
         await (self._wake_once(record) if hibernates else self._submit_expiry(record))
@@ -220,8 +236,9 @@ class Remnants(Service):
 
 
 def _oldest_rows(files: ReplicaFiles) -> float:
-    """Return when the oldest outcome with rows was stored, in Unix seconds, or infinity if there is
-    none. An error counts too, because its message can quote a value. This blocks."""
+    """Return when the oldest idempotency key whose stored result contains rows was stored, in Unix
+    seconds, or infinity if there is none. A stored error counts too, because its message can quote
+    a value. This blocks."""
     if not files.database.exists():
         return math.inf
     logs = (files.wal, files.wal_index) if files.wal_bytes else ()

@@ -30,21 +30,24 @@ _MEMORY: Final = 2 << 30
 """The limit on the replaying process's address space, in bytes. Several copies of one batch have to
 fit."""
 _ERROR_BYTES: Final = 64 << 10
-"""The node reads no more of what the process reports, because a write may have taken it over."""
-_OF_THE_BATCH: Final = (
+"""The node reads at most this many bytes of the replaying process's stderr, because a malicious
+write may have taken control of that process."""
+_DETERMINISTIC_ERRORS: Final = (
     apsw.SQLError,
     apsw.ConstraintError,
     apsw.MismatchError,
     apsw.TooBigError,
 )
-"""The errors that the batch itself causes, so that rqlited had them too. Any other error is a fault
-of this machine, and ends the replay."""
+"""The SQLite errors that a write's own statements cause. rqlited got the same errors when it
+applied the write, so the replay continues. Any other error is a fault of this machine, and ends the
+replay."""
 
 
 def replay(file: Path, writes: Iterable[bytes]) -> None:
-    """Apply these commands to ``file``, which is alone in its directory. No process is started if
-    there are none. Raises :class:`ReplayFailed`, OSError, and whatever ``writes`` raises. After an
-    error the file is useless."""
+    """Apply ``writes``, which are commands from rqlited's Raft log, to the SQLite file ``file`` in
+    a confined process. The file must be alone in its directory. No process is started if there are
+    no writes. Raises :class:`ReplayFailed`, OSError, and whatever iterating over ``writes`` raises.
+    After an error the file must be discarded."""
     writes = iter(writes)
     if (first := next(writes, None)) is not None:
         SANDBOX.get()(file, chain((first,), writes))
@@ -59,7 +62,8 @@ def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
             with suppress(ConnectionError), channel.makefile("wb") as buffered:
                 for command in chain(writes, (b"",)):
                     buffered.writelines(framed(command))
-            # The process must not wait for more, if it was `writes` that raised that error.
+            # If the suppressed ConnectionError came from `writes`, the process is still waiting for
+            # commands. Close our side, or both would wait for ever.
             channel.shutdown(socket.SHUT_WR)
             errors = process.stderr.read(_ERROR_BYTES).decode(errors="replace").strip()
         except BaseException:
@@ -71,12 +75,13 @@ def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
 
 
 SANDBOX: Final = ContextVar("replay sandbox", default=_in_subprocess)
-"""Runs :func:`apply` for :func:`replay`, by default in a confined process."""
+"""The function with which :func:`replay` applies writes to a file. The default runs :func:`apply`
+in a confined subprocess."""
 
 
 def replay_log(file: Path, writes: Iterable[bytes]) -> None:
-    """:func:`replay` as a :data:`runtime.node.rqlited.verification.Replay`, which raises
-    OSError."""
+    """Like :func:`replay`, but raise OSError in place of :class:`ReplayFailed`, as the callback
+    type :data:`runtime.node.rqlited.verification.Replay` requires."""
     try:
         replay(file, writes)
     except ReplayFailed as error:
@@ -97,7 +102,7 @@ def _apply(db: Any, request: commands.Request) -> None:
         try:
             for _ in db.execute(sql, args):
                 pass
-        except _OF_THE_BATCH:
+        except _DETERMINISTIC_ERRORS:
             if request.transaction:
                 if db.in_transaction:
                     db.execute("ROLLBACK")
@@ -119,8 +124,9 @@ def _main(file: Path) -> None:
 
 
 def apply(file: Path, writes: Iterable[bytes]) -> None:
-    """Apply these commands in this process, which has to be confined unless it can trust them.
-    Raises ``apsw.Error``, and ValueError if a command is malformed."""
+    """Apply commands from rqlited's Raft log to the SQLite file ``file``, in the calling process.
+    That process must be confined unless the commands are trusted. Raises ``apsw.Error``, and
+    ValueError if a command is malformed."""
     with closing(_connect(file)) as db:
         for request in map(commands.request, writes):
             _apply(db, request)

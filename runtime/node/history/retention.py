@@ -32,22 +32,27 @@ from runtime.node.history.segment import HISTORY_ID, Segment
 from runtime.node.services.service import Service
 
 STAGED: Final = "staged-"
-"""The prefix of the id of an imported file's history."""
+"""The prefix of the id of a temporary history that holds an uploaded file during its import."""
 OTHERS: Final = ("dropped.json", "aside")
-"""A directory with one of these is not deleted here: it may have the last copy of something."""
+"""Retention never deletes a history's whole directory if that contains one of these names, because
+it may have the last copy of a dropped database or of a set-aside replica.
+:mod:`runtime.node.history.leftovers` deletes those."""
 POLL_S: Final = 5.0
 _SWEEP_S: Final = 3600.0
 _UNCLAIMED_S: Final = 86400.0
-"""How long a staged file, or the origin of a creation that has not happened, is kept."""
+"""The seconds for which a history that no database uses is kept: that of an unfinished import, or
+one that was fetched for a creation that has not happened."""
 _SMALL: Final = 256 << 10
-"""Bytes below which a history does not count, and is never shortened."""
+"""A history below this size in bytes does not count towards its application's limit, and is never
+shortened to make room."""
 
 log = structlog.stdlib.get_logger("history")
 
 
 class Retention(Service):
-    """Applies the retention to this node's histories. ``limit(app)`` returns the bytes that the
-    histories of an application may hold, or 0 for no limit."""
+    """Deletes expired segments from this node's histories, shortens them when space runs out, and
+    compacts them. ``limit(app)`` returns the bytes that the histories of an application may take,
+    or 0 for no limit."""
 
     def __init__(
         self,
@@ -66,11 +71,12 @@ class Retention(Service):
         self._limit = limit
         self._changed: set[str] = set()
         self._usage: dict[str, int] = {}
-        """Bytes of each history that is not small."""
-        self._least: set[str] = set()
+        """The size in bytes of each history that has at least :data:`_SMALL` bytes."""
+        self._at_minimum: set[str] = set()
         """The histories that cannot be shortened any further until they change."""
         self._shortened: dict[str, tuple[int, str]] = {}
-        """History → the cutoff that it was given early, and why."""
+        """For each history that was shortened to make room: the time before which it was deleted,
+        in Unix nanoseconds, and the reason."""
         archiver.on_segment.append(lambda history, _: self._changed.add(history))
 
     def ids(self) -> list[str]:
@@ -81,7 +87,8 @@ class Retention(Service):
         return sorted(filter(HISTORY_ID.fullmatch, names))
 
     def cutoff(self, history: str) -> int:
-        """The beginning of this history's window, in Unix nanoseconds."""
+        """Return the oldest time that this history still keeps, in Unix nanoseconds. That is later
+        than ``history.keep`` implies if the history was shortened to make room."""
         return max(self._archiver.cutoff(), self._shortened.get(history, (0, ""))[0])
 
     def bookmarks(self, history: str) -> list[Position]:
@@ -89,7 +96,8 @@ class Retention(Service):
         return [] if record is None else [*record.bookmarked.values()]
 
     def window(self, history: str) -> compaction.Window:
-        """Return what a history keeps if there is room for it."""
+        """Return the time span and the bookmarks that a history should keep according to
+        ``history.keep``, ignoring any shortening for lack of space."""
         keep = round(self._keep_s * 1e9)
         return compaction.Window(self._archiver.cutoff(), keep, self.bookmarks(history))
 
@@ -97,9 +105,9 @@ class Retention(Service):
         cutoff = self._archiver.cutoff()
         counts = defaultdict[str, int](int)
         self._shortened = {
-            history: found
-            for history, found in self._shortened.items()
-            if found[0] > cutoff and history in self._state.replicas
+            history: shortening
+            for history, shortening in self._shortened.items()
+            if shortening[0] > cutoff and history in self._state.replicas
         }
         for _, because in self._shortened.values():
             counts[because] += 1
@@ -146,7 +154,7 @@ class Retention(Service):
             if history.id in self._state.replicas:
                 await self._prune(history, self._archiver.cutoff())
             else:
-                await self._collect(history)
+                await self._delete_if_orphaned(history)
 
     async def compact(self) -> None:
         """Compact the histories that have grown by many files. Errors are logged, and the next
@@ -192,15 +200,19 @@ class Retention(Service):
                         archiver.discard(history, error)
                         if error.segment not in {source.name for source in merge.sources}:
                             raise  # The disk has damaged the new segment.
-        # Merging reads the writes, so it goes first: damaged writes replace no checkpoint.
+        # Delete checkpoints only after the merges, which read and verify the writes. Otherwise a
+        # checkpoint could be deleted although the writes that replace it are damaged.
         async with archiver.files_lock(history.id):
             await archiver.thread(thin)
 
-    async def _collect(self, history: History) -> None:
-        """Delete the history of a database that this node is no member of, after a while."""
+    async def _delete_if_orphaned(self, history: History) -> None:
+        """Delete the history of a database of which this node is not a member, once it has been
+        unchanged for long enough: a day for an unfinished import or creation, and otherwise
+        ``history.keep`` but at least a day."""
         state = self._state
         archiver = self._archiver
-        # Without a record, and without knowing of a drop, this node may have lost its store.
+        # If this node has neither a record of the database nor knows of its drop, it may have lost
+        # its store. The history is then kept.
         known = history.id in state.records
         with suppress(ValueError):
             known = known or directory.dropped(state, history.id)
@@ -209,7 +221,8 @@ class Retention(Service):
             if any(history.path.joinpath(name).exists() for name in OTHERS):
                 return False
             own = [segment for segment in history.segments() if segment.history == history.id]
-            # The directory's own time is too early if this machine's clock was behind then.
+            # Also use the time of the newest segment, because the directory's modification time is
+            # too early if this machine's clock was behind.
             newest = max((segment.time for segment in own), default=0) / 1e9
             age = min(clock.file_age(history.path.stat().st_mtime), clock.earliest() - newest)
             if history.id.startswith(STAGED) or all(segment.kind == "pin" for segment in own):
@@ -222,6 +235,9 @@ class Retention(Service):
                     await archiver.thread(history.erase)
 
     async def _prune(self, history: History, cutoff: int) -> list[Segment]:
+        """Delete and return the segments of a history that have expired at ``cutoff`` (Unix
+        nanoseconds). If the newest position depends on expired segments, make a checkpoint of it
+        and prune again."""
         archiver = self._archiver
 
         def prune() -> tuple[list[Segment], Position | None, int]:
@@ -234,7 +250,7 @@ class Retention(Service):
                 bookmarks = self.bookmarks(history.id)
                 more, head, usage = await archiver.thread(prune)
             deleted += more
-            self._measured(history.id, usage)
+            self._record_usage(history.id, usage)
             if not again or head is None or self._reserve.spare() < 2 * self._size(history.id):
                 break
             try:
@@ -247,14 +263,15 @@ class Retention(Service):
         return deleted
 
     def _size(self, history: str) -> int:
-        """Bytes of the database, as far as they are known."""
+        """Return the size in bytes of the database's file on this node. If there is none, return
+        the size of its history, or 0 if that is small or unknown."""
         replica = self._state.replicas.get(history)
         size = replica and self._directories.replica(replica.internal, history).file_bytes
         return size or self._usage.get(history, 0)
 
-    def _measured(self, history: str, usage: int) -> None:
+    def _record_usage(self, history: str, usage: int) -> None:
         if usage != self._usage.pop(history, None):
-            self._least.discard(history)
+            self._at_minimum.discard(history)
         if usage >= _SMALL:
             self._usage[history] = usage
 
@@ -262,11 +279,11 @@ class Retention(Service):
         """Shorten the largest histories while the disk or their application has too little room."""
         replicas, changed, self._changed = self._state.replicas, self._changed, set()
         for history in map(self._archiver.history, sorted(changed)):
-            self._measured(history.id, await self._archiver.thread(history.usage))
+            self._record_usage(history.id, await self._archiver.thread(history.usage))
         self._usage = {
             history: size for history, size in self._usage.items() if history in replicas
         }
-        self._least &= self._usage.keys()
+        self._at_minimum &= self._usage.keys()
         apps = defaultdict[str, list[str]](list)
         for history in self._usage:
             apps[replicas[history].record.creation.app].append(history)
@@ -281,14 +298,16 @@ class Retention(Service):
         await self._shorten(
             [*self._usage],
             lambda: self._reserve.spare() < self._reserve.wanted,
-            "the disk is short",
+            "the disk is nearly full",
         )
 
     async def _shorten(
         self, histories: Iterable[str], needed: Callable[[], bool], because: str
     ) -> None:
+        """While ``needed()`` is true, delete the older half of the largest of these histories.
+        ``because`` is the reason that the status shows."""
         left = {*histories}
-        while (left := (left & self._usage.keys()) - self._least) and needed():
+        while (left := (left & self._usage.keys()) - self._at_minimum) and needed():
             history = self._archiver.history(max(left, key=self._usage.__getitem__))
             floor = self.cutoff(history.id)
             segments = await self._archiver.thread(history.segments)
@@ -299,6 +318,6 @@ class Retention(Service):
             if await self._prune(history, cutoff):
                 log.warning("history shortened", incarnation=history.id, because=because)
             elif not times:
-                self._least.add(history.id)
+                self._at_minimum.add(history.id)
                 if before is None:
                     self._shortened.pop(history.id, None)

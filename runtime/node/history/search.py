@@ -23,20 +23,24 @@ from runtime.node.history.timeline import Step, Timeline, ended
 from runtime.node.history.transfer import Transfer
 
 SEARCH_S: Final = 5.0
-"""After this time a search returns what it has found, with a cursor."""
+"""After this many seconds, a search returns the entries that it has found so far, and a cursor from
+which to continue."""
 _READ_BYTES: Final = 4 << 20
 _FIRST_PIECE: Final = 1 << 10
-"""The number of log entries that a search decodes first."""
+"""A search decodes each segment in pieces of growing size. This is the number of log entries in the
+first piece."""
 _LARGEST_PIECE: Final = 1 << 15
 """The most log entries that a search decodes at one time."""
 _SET_BACK_NS: Final = 5 * 10**9
-"""A write whose time is so much before that of an earlier write shows that a clock was set back."""
+"""If a write's time is more than this many nanoseconds before that of a preceding write, a clock is
+assumed to have been set back."""
 
 T = TypeVar("T")
 
 
 class Readable(Protocol):
-    """Segments that can be planned and read, as by a :class:`Transfer`."""
+    """What :func:`at_time` needs from a store of segments: their timeline, and a way to read one of
+    them. :class:`Transfer` is an example."""
 
     def timeline(self, history: str) -> Timeline: ...
 
@@ -45,20 +49,23 @@ class Readable(Protocol):
 
 @frozen
 class Part:
-    """One request of a write, or one transaction of a session."""
+    """One client request, or one transaction of a session, among those that were committed together
+    in one Raft log entry."""
 
     request: str
+    """The id of the request."""
     key: str
-    """The id of the API key."""
+    """The id of the API key with which the request was made."""
     statements: tuple[str, ...]
-    """The beginning of each text, without arguments."""
+    """The beginning of the SQL text of each statement, without its arguments."""
     effect: Effect | None = None
-    """None if it is unknown."""
+    """The rows that the request has changed, or None if the log does not record them."""
 
 
 @frozen
 class Entry:
-    """One write. Requests that the gateway has grouped share it."""
+    """One write in a database's history, as a search returns it. It has several ``parts`` if the
+    gateway has committed several requests in one batch."""
 
     position: Position
     time: int
@@ -82,16 +89,19 @@ class Entry:
 
 @frozen
 class Filter:
-    """Which requests to find, and what to return of them."""
+    """The conditions that a request in the history must meet to be found by a search, and whether
+    to return its changed rows."""
 
     grep: str = ""
-    """A text that occurs in one of its statements, in any case."""
+    """Find only requests with a statement that contains this text, ignoring case."""
     table: str = ""
-    """A table in which it has changed rows, in any case."""
+    """Find only requests that have changed rows of this table. Case is ignored."""
     min_rows: int = 0
-    """It has changed at least so many rows, in ``table`` or else in all tables together."""
+    """Find only requests that have changed at least this many rows: in ``table`` if that is set,
+    and otherwise in all tables together."""
     rows: bool = False
-    """Keep :attr:`Effect.rows`, which may be large."""
+    """Whether the results include the changed rows (:attr:`Effect.rows`), which may be large, and
+    not only their counts."""
 
     def matches(self, part: Part) -> bool:
         grep = self.grep.casefold()
@@ -108,21 +118,25 @@ class Filter:
 @frozen
 class Page:
     entries: tuple[Entry, ...]
-    """The newest first."""
+    """The matching writes, newest first."""
     cursor: Position | None
     """The ``before`` argument for the next page, or None if this is the last page."""
     gaps: tuple[str, ...] = ()
-    """The ranges among these entries that history lacks."""
+    """The ranges of positions, such as ``"3.10 to 3.42"``, that could not be searched because
+    history lacks their writes."""
 
 
 class _Vanished(Exception):
-    """A segment cannot be read any more. The search begins again without it."""
+    """A listed segment can no longer be read. The search catches this, and starts again from a new
+    listing."""
 
 
 async def entries(
     transfer: Transfer, history: str, wanted: Filter, before: Position | None, limit: int
 ) -> Page:
-    """The writes before a position, each with only its requests that match."""
+    """Return one page of up to ``limit`` writes that match ``wanted``, newest first. With
+    ``before``, only writes before that position are searched. Each entry lists only its matching
+    requests."""
     deadline = trio.current_time() + SEARCH_S
     while True:
         try:
@@ -140,14 +154,15 @@ async def _entries(
     deadline: float,
 ) -> Page:
     timeline = transfer.timeline(history)
-    found: list[Entry] = []
+    matches: list[Entry] = []
     gaps: list[str] = []
     for generation in reversed(timeline.generations()):
         above = None
         steps = timeline.steps(generation)
         tokens: dict[int, int] = {}
         if 0 < max((step.segment.time for step in steps), default=0) < transfer.cutoff():
-            # A bookmark keeps these writes, and those that followed may have expired.
+            # All these writes are older than the retention, so only a bookmark keeps them. Later
+            # writes may have expired, and that has to be reported as a gap.
             above = timeline.end(generation) or timeline.archived(generation)
         for segment, after, last in reversed(steps):
             if before is not None and Position(generation, after + 1) >= before:
@@ -159,26 +174,26 @@ async def _entries(
             limited = before is not None and before.generation == generation
             step = Step(segment, after, min(last, before.index - 1) if before and limited else last)
             for piece in _pieces(step):
-                left = limit - len(found)
+                left = limit - len(matches)
                 read = partial(_matches, step=piece, wanted=wanted, limit=left, tokens=tokens)
                 if (more := await transfer.read(segment, read)) is None:
                     raise _Vanished
-                found += more
-                if len(found) >= limit:
-                    return Page(tuple(found), found[-1].position, tuple(gaps))
+                matches += more
+                if len(matches) >= limit:
+                    return Page(tuple(matches), matches[-1].position, tuple(gaps))
                 if trio.current_time() > deadline:
-                    return Page(tuple(found), Position(generation, piece.after + 1), tuple(gaps))
+                    return Page(tuple(matches), Position(generation, piece.after + 1), tuple(gaps))
         link = timeline.link(generation)
         if link is not None and (before is None or link.position < before):
-            found += [entry for entry in _restore(link) if wanted.matches(entry.parts[0])]
-            if len(found) >= limit:
-                return Page(tuple(found), link.position, tuple(gaps))
-    return Page(tuple(found), None, tuple(gaps))
+            matches += [entry for entry in _restore(link) if wanted.matches(entry.parts[0])]
+            if len(matches) >= limit:
+                return Page(tuple(matches), link.position, tuple(gaps))
+    return Page(tuple(matches), None, tuple(gaps))
 
 
 def _pieces(step: Step) -> Iterator[Step]:
-    """Divide a step's writes into growing pieces, the newest first. A merged segment may have the
-    writes of hours, and most searches need only the last few."""
+    """Divide a step into smaller steps of growing size, newest first. A merged segment may have
+    hours of writes, and most searches need only the last few."""
     segment, after, through = step
     size = _FIRST_PIECE
     while through > after and not segment.empty:
@@ -188,8 +203,8 @@ def _pieces(step: Step) -> Iterator[Step]:
 
 
 def _restore(link: Segment) -> Iterator[Entry]:
-    """Yield an entry for a link that stands for a restore or an import. A generation that does not
-    continue the one before it changes the rows, as a write does."""
+    """Yield a search entry that describes the restore or import with which this link's generation
+    began. Yield nothing if the generation only continues the previous one."""
     if _changes_rows(link):
         own = link.origin.history == link.history
         what = f"restored to {link.origin.position}" if own else "replaced by an import"
@@ -197,15 +212,18 @@ def _restore(link: Segment) -> Iterator[Entry]:
 
 
 def _changes_rows(link: Segment) -> bool:
+    """Return whether the link's generation starts from other contents than those with which the
+    previous generation ended, as after a restore or an import."""
     return (end := ended(link)) is not None and end[:2] != link.origin[:2]
 
 
 def _matches(
     history: History, step: Step, wanted: Filter, limit: int, tokens: dict[int, int]
 ) -> list[Entry]:
-    """Return the last matching writes of a step, the newest first. ``tokens`` has the highest
-    fencing token of each batch number that the search has seen, and is updated."""
-    found = deque[tuple[int, int, Entry]](maxlen=limit)
+    """Return the last ``limit`` writes of a step that match ``wanted``, newest first. ``tokens``
+    maps each batch number that the search has seen to its highest fencing token, and is updated. It
+    is used to leave out batches that a later writer has fenced, which had no effect."""
+    matches = deque[tuple[int, int, Entry]](maxlen=limit)
     for write in history.writes(step):
         if (batch := commands.batch(write.command)) is None:
             continue
@@ -214,9 +232,9 @@ def _matches(
         if parts := tuple(filter(wanted.matches, parts)):
             position = Position(step.segment.generation, write.index)
             entry = Entry(position, write.time, parts, batch.number)
-            found.append((batch.number, batch.fencing_token, entry))
+            matches.append((batch.number, batch.fencing_token, entry))
     # A batch was fenced if a later writer has used its number (:mod:`runtime.node.changes.log`).
-    return [entry for number, token, entry in reversed(found) if token == tokens[number]]
+    return [entry for number, token, entry in reversed(matches) if token == tokens[number]]
 
 
 def _part(origin: dict[str, Any], wanted: Filter) -> Part:
@@ -233,10 +251,11 @@ def _texts(origin: dict[str, Any]) -> list[str]:
 async def writes_after(
     transfer: Transfer, history: str, after: Position
 ) -> tuple[list[Write], Position]:
-    """Return the next writes that history has after a position, up to a few MiB, and the position
-    that they reach. At the end of history, that is ``after`` itself. Ranges that have expired are
-    skipped, and a generation is followed by one that has the same contents. Raises :class:`Gap` at
-    a restore or an import, and :class:`Unavailable` if a member might have a missing range."""
+    """Return the next few MiB of writes after the position ``after``, and the position from which
+    to continue. At the end of the history, that is ``after`` itself. Expired ranges are skipped. At
+    the end of a generation, the position moves on to the next one if that starts with the same
+    contents. Raises :class:`Gap` if it does not, as after a restore or an import, and
+    :class:`Unavailable` if a member that has not responded might have missing writes."""
     timeline = transfer.timeline(history)
     generation = after.generation
     for segment, first, last in timeline.steps(generation):
@@ -248,9 +267,11 @@ async def writes_after(
             after = Position(generation, last)
             continue
         step = Step(segment, max(first, after.index), last)
-        if (found := await transfer.read(segment, partial(_first_writes, step=step))) is None:
+        if (
+            writes_and_index := await transfer.read(segment, partial(_first_writes, step=step))
+        ) is None:
             return await writes_after(transfer, history, after)
-        return found[0], Position(generation, found[1])
+        return writes_and_index[0], Position(generation, writes_and_index[1])
     for link in filter(None, map(timeline.link, timeline.generations())):
         if link.end is not None and link.end.generation == generation:
             if _changes_rows(link) or after.index > link.end.index:
@@ -264,31 +285,36 @@ async def writes_after(
 
 
 def _repeats(link: Segment, start: Position, timeline: Timeline) -> bool:
-    """Whether a link has replaced the generation that begins at ``start`` before that ever ran. An
-    eviction does so, and copies its origin, its index and the end of the generation before it
+    """Return whether ``link`` starts a generation that has replaced the one beginning at ``start``
+    before that one ever ran, so that both have the same contents. An eviction to the bucket does
+    that: it copies the old generation's origin, first index and ``end``
     (:func:`protocol.reconfigure.successor.choose`)."""
     before = 0 if link.end is None else link.end.generation
     if not before < start.generation < link.generation or start.index != link.through:
         return False
     if (replaced := timeline.link(start.generation)) is not None:
         return (replaced.origin, replaced.end) == (link.origin, link.end)
-    # That link has expired. Only a recovery also skips generations, which may have other rows.
+    # The link of the replaced generation has expired, so decide by the generation numbers. Apart
+    # from an eviction, only a recovery skips numbers. It skips many, and may change the rows.
     return link.generation - before < limits.RECOVERY_GAP
 
 
 def _first_writes(history: History, step: Step) -> tuple[list[Write], int]:
-    found = list[Write]()
+    """Return the first few MiB of a step's writes, and the Raft index up to which the step was
+    read."""
+    writes = list[Write]()
     size = 0
     for write in history.writes(step):
-        found.append(write)
+        writes.append(write)
         if (size := size + len(write.command)) >= _READ_BYTES:
-            return found, write.index
-    return found, step.through
+            return writes, write.index
+    return writes, step.through
 
 
 async def at_time(transfer: Readable, history: str, time: int) -> tuple[Position, bool]:
-    """The position of the last write before the first one that is later than ``time``. Also whether
-    a later write or generation was seen. Raises :class:`Gap` if history cannot tell."""
+    """Return the position that the database had at ``time`` (Unix nanoseconds), which is that of
+    the last write before the first later one. Also return whether history has a later write or
+    generation. Raises :class:`Gap` if history cannot tell."""
     while True:
         timeline = transfer.timeline(history)
         try:
@@ -300,7 +326,7 @@ async def at_time(transfer: Readable, history: str, time: int) -> tuple[Position
         except _Vanished:
             continue
         if generations[:1] == [1] and timeline.link(1) is not None:
-            raise NotCreated(f"the database did not exist at {_shown(time)}")
+            raise NotCreated(f"the database did not exist at {_format_time(time)}")
         raise _expired(timeline, time)
 
 
@@ -322,42 +348,45 @@ async def _in_generation(
     if link is not None and end is not None:
         steps.append(Step(Segment(link.history, generation, end, end, "idle"), end, end))
     reached = link.through if link else 0
-    known = reached if link is not None and link.time <= time else None
-    doubt = link is None
+    index_at_time = reached if link is not None and link.time <= time else None
+    may_be_in_gap = link is None
     later = False
     steps.sort(key=lambda step: step[1:])
     for place, step in enumerate(steps):
         segment = step.segment
         if step.after > reached:
             # There is a gap before this step, and the requested time may be in it.
-            known, doubt = None, doubt or known is not None
-        elif step.through <= reached and not (doubt and known is None):
-            # A checkpoint within an idle range counts only if nothing else has ended the doubt.
+            index_at_time, may_be_in_gap = None, may_be_in_gap or index_at_time is not None
+        elif step.through <= reached and not (may_be_in_gap and index_at_time is None):
+            # Skip a step that reaches no further than those before it, such as a checkpoint within
+            # an idle range. The exception is after a gap, while no index for the time is known.
             continue
         reached = max(reached, step.through)
         if 0 < segment.time <= time:
-            known = step.through
+            index_at_time = step.through
         elif segment.kind in ("writes", "tail"):
             if (
                 seen := await transfer.read(segment, partial(_until, step=step, time=time))
             ) is None:
                 raise _Vanished
-            known, later = seen[0] or known, seen[1]
+            index_at_time, later = seen[0] or index_at_time, seen[1]
             if later:
                 await _check_order(transfer, steps[place:], time)
-                known = _restorable(timeline, step, known, time)
+                index_at_time = _restorable(timeline, step, index_at_time, time)
                 break
-    if known is None and doubt:
+    if index_at_time is None and may_be_in_gap:
         oldest = timeline.oldest()
         if oldest is None or link is None or oldest > link.position:
             raise _expired(timeline, time)
-        raise Gap(f"history lacks the writes around {_shown(time)}")
-    return known, later
+        raise Gap(f"history lacks the writes around {_format_time(time)}")
+    return index_at_time, later
 
 
 def _restorable(timeline: Timeline, step: Step, index: int | None, time: int) -> int | None:
-    """Return ``index``, or else that of a checkpoint with the same rows. Members make checkpoints
-    at different places, so the oldest one may lie within the step that passes ``time``."""
+    """Return ``index`` if the database can be rebuilt there. Otherwise return the index of a later
+    checkpoint within ``step`` that has no write after ``time``, and so has the same rows, or
+    ``index`` if there is none. Members make checkpoints at different indexes, so the oldest one
+    that is kept may lie in the middle of a step."""
     generation = step.segment.generation
     if index is None or not timeline.holds(Origin(timeline.history, Position(generation, index))):
         for checkpoint in timeline.checkpoints():
@@ -368,9 +397,10 @@ def _restorable(timeline: Timeline, step: Step, index: int | None, time: int) ->
 
 
 async def _check_order(transfer: Readable, steps: list[Step], time: int) -> None:
-    """Raise :class:`Gap` if the writes' times pass ``time`` in the first step, and then return to
-    before it. A cluster of one node follows its clock, as 0.3.0 did, and nothing shows which of the
-    two times was wrong. Beside the first segment, this reads only those whose names show a jump."""
+    """Raise :class:`Gap` if ``time`` is ambiguous because a clock was set back: the times of the
+    writes pass ``time`` in the first step, and later fall below it again. That can happen in a
+    cluster of one node, and in history from 0.3.0, whose times come from a single clock. After the
+    first segment, this reads only those whose names show such a jump."""
     peak = 0
     for step in steps:
         segment = step.segment
@@ -381,14 +411,16 @@ async def _check_order(transfer: Readable, steps: list[Step], time: int) -> None
             if index := await transfer.read(segment, read):
                 raise Gap(
                     f"the clock was set back before {segment.generation}.{index}, so "
-                    f"{_shown(time)} may mean several states: give a position from the history"
+                    f"{_format_time(time)} may mean several states: "
+                    "give a position from the history"
                 )
         peak = segment.time
 
 
 def _set_back(history: History, step: Step, time: int, peak: int) -> int:
-    """Return the index of the first write that is not later than ``time``, although an earlier
-    write is, or else 0. ``peak`` is the latest time in the step before."""
+    """Return the index of the first write in ``step`` that shows a clock being set back across
+    ``time``: it is dated at or before ``time``, although a preceding write is dated well after it.
+    Return 0 if there is none. ``peak`` is the latest time of a write in the previous step."""
     for write in history.writes(step):
         if write.time <= time < peak and write.time < peak - _SET_BACK_NS:
             return write.index
@@ -408,13 +440,16 @@ def _until(history: History, step: Step, time: int) -> tuple[int, bool]:
 
 
 def _expired(timeline: Timeline, time: int) -> Gap:
+    """Return the error for a time that is older than all that the history has."""
     if (oldest := timeline.oldest()) is None:
         return Gap("the database has no history yet")
     since = max(
         segment.time for segment in timeline.plan(Origin(timeline.history, oldest)).segments
     )
-    return Expired(f"{_shown(time)} is no longer kept: history begins at {oldest}, {_shown(since)}")
+    return Expired(
+        f"{_format_time(time)} is no longer kept: history begins at {oldest}, {_format_time(since)}"
+    )
 
 
-def _shown(time: int) -> str:
+def _format_time(time: int) -> str:
     return f"{datetime.fromtimestamp(time // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -1,4 +1,5 @@
-"""The files of a history. Each is immutable, and its name has all that planning needs.
+"""The format of segments, which are the files of a database's history. A segment is immutable, and
+its name alone says which part of the history it has.
 
 | kind | what it has |
 | -- | -- |
@@ -46,13 +47,15 @@ HISTORY_ID: Final = re.compile(r"[a-z0-9_-]{1,64}")
 DRAFT: Final = ".draft"
 """The suffix of a file that is still being written."""
 HASH: Final = 16
-"""Bytes of a page's hash."""
+"""The length of a page's hash, in bytes."""
 _BLOCK: Final = 1 << 20
 _LARGEST: Final = 2 * batch.LARGEST
-"""The most bytes that a block may have. Its last write may be the largest batch."""
+"""The maximum size of a block, in bytes. A block that is nearly full may still get one more write
+of the maximum size."""
 _HEADER: Final = struct.Struct(">cII")
 """The header of a block: its type, its length, and the CRC-32 of its compressed bytes."""
 _WRITE: Final = struct.Struct(">QQI")
+"""The header of a write in a block: its Raft index, its time, and the length of its command."""
 _SHAPE: Final = struct.Struct(">II")
 """The first block of a checkpoint: the page size in bytes, and the number of pages in the file."""
 _WRITES = b"w"
@@ -66,7 +69,8 @@ _CHECKPOINT_ID: Final = re.compile(r"[0-9a-f]{32}")
 
 @frozen(cache_hash=True)
 class Segment:
-    """A parsed file name."""
+    """The description of one file of a history, as encoded in the file's name. The file covers the
+    Raft indexes ``(after, through]`` of one generation. The module's docstring lists the kinds."""
 
     history: str
     generation: int
@@ -74,18 +78,20 @@ class Segment:
     through: int
     kind: Kind
     time: int = 0
-    """The time of the segment's latest write, in Unix nanoseconds. For a link or pin, it is the
-    time at which that was made."""
+    """The time of the segment's latest write, in Unix nanoseconds. For a link or a pin, it is the
+    time at which the link or pin was created."""
     term: int = 0
-    """For a tail, the last term of its log."""
+    """For a tail, the Raft term of the last entry of the log that it was copied from. Otherwise
+    0."""
     id: str = ""
     """For a checkpoint, the digest of the whole SQLite file."""
     parent: str = ""
-    """For a checkpoint, the ``id`` of the checkpoint from which it differs. It is empty for a base,
-    which has all pages."""
+    """For an incremental checkpoint, the ``id`` of the earlier checkpoint to which its pages are
+    applied. It is empty for a *base*, which is a checkpoint with all pages."""
     origin: Origin = EMPTY
+    """For a link or a pin, the position whose contents the generation starts with."""
     end: LogEnd | None = None
-    """For a link or pin, where the previous generation ended."""
+    """For a link or a pin, the last Raft log entry of the previous generation, if there was one."""
 
     @property
     def position(self) -> Position:
@@ -93,7 +99,7 @@ class Segment:
 
     @property
     def empty(self) -> bool:
-        """Whether the name is all there is to it. The file has 0 bytes."""
+        """Whether this kind of segment is a file of 0 bytes, whose name has all its information."""
         return self.kind in ("idle", "link", "pin")
 
     @property
@@ -120,36 +126,36 @@ class Segment:
 def _parse(name: str) -> Segment:
     history, generation, after, through, time, *more, kind = name.split(".")
     numbers = int(generation), int(after), int(through)
-    found = Segment(history, *numbers, cast("Kind", kind), int(time))
+    segment = Segment(history, *numbers, cast("Kind", kind), int(time))
     match kind, more:
         case "writes" | "idle", []:
             valid = True
         case "tail", [term]:
-            found, valid = evolve(found, term=int(term)), True
-        case "checkpoint", [own, parent]:
-            found = evolve(found, id=own, parent=parent)
-            valid = all(map(_CHECKPOINT_ID.fullmatch, (own, parent or own)))
+            segment, valid = evolve(segment, term=int(term)), True
+        case "checkpoint", [checkpoint_id, parent]:
+            segment = evolve(segment, id=checkpoint_id, parent=parent)
+            valid = all(map(_CHECKPOINT_ID.fullmatch, (checkpoint_id, parent or checkpoint_id)))
         case "link" | "pin", [source, number, index, term, *end] if len(end) in (0, 3):
             origin = Origin(source, Position(int(number), int(index)), int(term))
-            found = evolve(found, origin=origin, end=LogEnd(*map(int, end)) if end else None)
+            segment = evolve(segment, origin=origin, end=LogEnd(*map(int, end)) if end else None)
             valid = not source or bool(HISTORY_ID.fullmatch(source))
         case _:
             valid = False
-    ordered = 0 <= found.after <= found.through
-    if not (valid and ordered and HISTORY_ID.fullmatch(history) and found.name == name):
+    ordered = 0 <= segment.after <= segment.through
+    if not (valid and ordered and HISTORY_ID.fullmatch(history) and segment.name == name):
         raise ValueError(f"{name[:80]!r} is not the name of a segment")
-    return found
+    return segment
 
 
 def parse_all(names: Iterable[str]) -> list[Segment]:
-    """The segments among these names. Other names are ignored."""
-    found: list[Segment] = []
+    """Parse these file names, and skip any that is not the name of a segment."""
+    parsed: list[Segment] = []
     for name in names:
         try:
-            found.append(_parse(name))
+            parsed.append(_parse(name))
         except ValueError:
             continue
-    return found
+    return parsed
 
 
 class Write(NamedTuple):
@@ -159,7 +165,8 @@ class Write(NamedTuple):
     time: int
     """Unix nanoseconds, by the cluster's time."""
     command: bytes
-    """As rqlited wrote it; see :mod:`runtime.node.history.commands`."""
+    """The entry's payload in rqlited's encoding, which :mod:`runtime.node.history.commands`
+    decodes."""
 
 
 # Blocks.
@@ -186,13 +193,14 @@ class _Writer:
 def _blocks(
     path: Path, wanted: Container[bytes], segment: Segment | None, numbers: range = _ALL
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the blocks that have one of the wanted types and one of these numbers, counted from 0.
-    Others are skipped, unchecked."""
+    """Yield the type and the decompressed data of each block of a segment file whose type is in
+    ``wanted``, and whose number (from 0) is in ``numbers``. Other blocks are skipped without
+    checking their data. Raises :class:`Damaged`."""
     name = path.name if segment is None else segment.name
     headers = number = 0
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
-            raise Damaged(name, "it does not begin like one")
+            raise Damaged(name, "it does not begin with the header of a segment")
         while len(header := file.read(_HEADER.size)) == _HEADER.size:
             kind, size, checksum = _HEADER.unpack(header)
             if size > _LARGEST:
@@ -219,7 +227,8 @@ def _blocks(
 
 
 def verify(path: Path, segment: Segment) -> None:
-    """Read the whole file. Raises :class:`Damaged` unless it is this segment, and OSError."""
+    """Read the whole file at ``path``, and check its checksums and that it was written under the
+    name of ``segment``. Raises :class:`Damaged` if a check fails, and OSError."""
     if not segment.empty:
         for _ in _blocks(path, (_WRITES, _SIZE, _HASHES, _PAGES), segment):
             pass
@@ -227,8 +236,8 @@ def verify(path: Path, segment: Segment) -> None:
 
 @contextmanager
 def draft(directory: Path) -> Generator[Path]:
-    """A name for a new file in this directory. It is deleted at the end, unless :func:`publish` has
-    renamed it."""
+    """Yield a temporary path in ``directory`` at which to write a new segment. The file is deleted
+    when the block ends, unless :func:`publish` has renamed it."""
     path = directory / f"{randomness.name()}{DRAFT}"
     try:
         yield path
@@ -237,7 +246,7 @@ def draft(directory: Path) -> Generator[Path]:
 
 
 def publish(path: Path, segment: Segment) -> None:
-    """Durably give a complete draft its name."""
+    """Sync the finished temporary file ``path``, and durably rename it to the segment's name."""
     sync_file(path)
     path.rename(path.with_name(segment.name))
     sync_directory(path.parent)
@@ -246,13 +255,15 @@ def publish(path: Path, segment: Segment) -> None:
 # Writes.
 
 
-def _pack(file: BinaryIO, shape: Segment, writes: Iterable[Write]) -> Segment:
+def _pack(file: BinaryIO, template: Segment, writes: Iterable[Write]) -> Segment:
+    """Encode ``writes`` into ``file``, and return ``template`` with the time of the latest write.
+    If there are no writes and it is not a tail, the result is an idle segment instead."""
     writer = _Writer(file)
     block = bytearray()
     latest = 0
-    last = shape.after
+    last = template.after
     for index, time, command in writes:
-        if not last < index <= shape.through:
+        if not last < index <= template.through:
             raise ValueError(f"write {index} is out of order, or not in its segment's range")
         latest, last = max(latest, time), index
         block += _WRITE.pack(index, time, len(command))
@@ -262,18 +273,19 @@ def _pack(file: BinaryIO, shape: Segment, writes: Iterable[Write]) -> Segment:
             block = bytearray()
     if block:
         writer.block(_WRITES, block)
-    if last == shape.after and not shape.term:
-        return evolve(shape, kind="idle")
-    writer.finish(segment := evolve(shape, time=latest))
+    if last == template.after and not template.term:
+        return evolve(template, kind="idle")
+    writer.finish(segment := evolve(template, time=latest))
     return segment
 
 
 def pack_entries(
     history: str, generation: int, after: int, through: int, writes: Iterable[Write], term: int = 0
 ) -> tuple[Segment, bytes]:
-    """As :func:`write_entries`, but returns the file's contents."""
-    shape = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
-    segment = _pack(file := io.BytesIO(), shape, writes)
+    """Like :func:`write_entries`, but build the segment in memory, and return it with the bytes of
+    its file."""
+    template = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
+    segment = _pack(file := io.BytesIO(), template, writes)
     return segment, b"" if segment.empty else file.getvalue()
 
 
@@ -286,13 +298,14 @@ def write_entries(
     writes: Iterable[Write],
     term: int = 0,
 ) -> Segment:
-    """Durably store all writes of ``(after, through]``, in ascending order. With a ``term`` it is a
-    tail. Otherwise a range without writes is idle, and is not forced to the disk. Raises OSError,
+    """Durably store ``writes``, which are all writes of the Raft indexes ``(after, through]`` in
+    ascending order, as a new segment in ``directory``. A nonzero ``term`` makes the segment a tail.
+    Otherwise a range without writes becomes an idle segment, which is not synced. Raises OSError,
     and ValueError for a write outside the range."""
-    shape = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
+    template = Segment(history, generation, after, through, "tail" if term else "writes", term=term)
     with draft(directory) as path:
         with path.open("xb") as file:
-            segment = _pack(file, shape, writes)
+            segment = _pack(file, template, writes)
         if segment.empty:
             directory.joinpath(segment.name).touch()
         else:
@@ -303,9 +316,9 @@ def write_entries(
 def read_entries(
     path: Path, segment: Segment | None = None, indexes: range = _ALL
 ) -> Iterator[Write]:
-    """Yield the writes of a file that have these indexes, in ascending order. Raises
-    :class:`Damaged` and OSError. That the file is complete, and is ``segment``, is known only at
-    the end."""
+    """Yield the writes in a segment file whose Raft indexes are in ``indexes``, in ascending order.
+    Raises :class:`Damaged` and OSError. A truncated file, or one with another segment's contents,
+    is detected only when the iterator is exhausted."""
     if segment.empty if segment is not None else path.name.endswith(".idle"):
         return
     first = _ALL.start
@@ -348,7 +361,7 @@ class Pages(NamedTuple):
     """The hashes of all pages of a SQLite file, :data:`HASH` bytes each."""
 
     size: int
-    """Bytes of one page."""
+    """The page size, in bytes."""
     hashes: bytes
 
     @property
@@ -359,7 +372,8 @@ class Pages(NamedTuple):
         return self.hashes[number * HASH : (number + 1) * HASH]
 
     def changed(self, parent: Pages | None) -> Sequence[int]:
-        """The pages that differ from those of ``parent``, counted from 0."""
+        """Return the numbers, from 0, of the pages whose hashes differ from those in ``parent``.
+        Without a parent, return all page numbers."""
         numbers = range(len(self.hashes) // HASH)
         if parent is None:
             return numbers
@@ -391,22 +405,26 @@ def hash_pages(file: BinaryIO) -> Pages:
 def write_pages(
     path: Path, segment: Segment, source: BinaryIO, pages: Pages, numbers: Sequence[int]
 ) -> None:
-    """Write these pages of ``source`` as a checkpoint, into the draft ``path``."""
+    """Write the checkpoint ``segment`` to the new temporary file ``path``. It gets those pages of
+    the SQLite file ``source`` that are listed in ``numbers``, with their hashes from ``pages``."""
     with path.open("xb") as file:
         writer = _Writer(file)
         size = pages.size
         writer.block(_SIZE, _SHAPE.pack(size, len(pages.hashes) // HASH))
         for at in range(0, len(numbers), _BLOCK // size):
-            some = numbers[at : at + _BLOCK // size]
-            listed = struct.pack(f">{len(some)}I", *some)
-            writer.block(_HASHES, listed + b"".join(map(pages.hash, some)))
-            runs = (os.pread(source.fileno(), n * size, first * size) for first, n in _runs(some))
+            block_numbers = numbers[at : at + _BLOCK // size]
+            listed = struct.pack(f">{len(block_numbers)}I", *block_numbers)
+            writer.block(_HASHES, listed + b"".join(map(pages.hash, block_numbers)))
+            runs = (
+                os.pread(source.fileno(), n * size, first * size)
+                for first, n in _runs(block_numbers)
+            )
             writer.block(_PAGES, b"".join(runs))
         writer.finish(segment)
 
 
 def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """The first number and the length of each run of consecutive numbers."""
+    """Yield the first number and the length of each run of consecutive numbers."""
     begin = 0
     for at in range(1, len(numbers) + 1):
         if at == len(numbers) or numbers[at] != numbers[at - 1] + 1:
@@ -415,7 +433,8 @@ def _runs(numbers: Sequence[int]) -> Iterator[tuple[int, int]]:
 
 
 def _shape(segment: Segment, block: bytes) -> tuple[int, int]:
-    """Bytes of a page, and the number of pages. Raises :class:`Damaged`."""
+    """Decode the first block of a checkpoint into the page size in bytes and the number of pages in
+    the database. Raises :class:`Damaged`."""
     size, count = _SHAPE.unpack(block) if len(block) == _SHAPE.size else (0, 0)
     if not 512 <= size <= 65536:
         raise Damaged(segment.name, "it has no valid page size")
@@ -423,7 +442,8 @@ def _shape(segment: Segment, block: bytes) -> tuple[int, int]:
 
 
 def file_size(path: Path, segment: Segment) -> int:
-    """Bytes of the SQLite file of a checkpoint. Raises :class:`Damaged` and OSError."""
+    """Return the size in bytes of the SQLite file that this checkpoint restores. Raises
+    :class:`Damaged` and OSError."""
     for _, block in _blocks(path, (_SIZE,), segment):
         size, count = _shape(segment, block)
         return size * count
@@ -435,8 +455,9 @@ def read_pages(
     into: BinaryIO | None = None,
     poll: Callable[[], None] = lambda: None,
 ) -> Pages:
-    """The hashes of the last checkpoint of a chain, which begins with its base. With ``into``, an
-    empty file, also its pages. ``poll`` is called for each block, and may raise to cancel. Raises
+    """Apply a chain of checkpoints in order, beginning with the full one, and return the page
+    hashes of the resulting SQLite file. If the empty file ``into`` is given, the SQLite file is
+    also written there. ``poll`` is called for each block, and may raise to cancel. Raises
     :class:`Damaged` and OSError."""
     wanted = (_SIZE, _HASHES) if into is None else (_SIZE, _HASHES, _PAGES)
     hashes = bytearray()
@@ -448,8 +469,8 @@ def read_pages(
             poll()
             if kind == _SIZE:
                 size, count = _shape(segment, block)
-                # The list only shrinks here. Pages that were added are listed with their hashes, so
-                # the count alone is not trusted to make it grow.
+                # Drop the hashes of pages beyond the new end of the file. The list is not extended
+                # here, because each added page comes with its own hash in a later block.
                 del hashes[count * HASH :]
                 if into is not None:
                     into.truncate(count * size)
@@ -461,12 +482,12 @@ def read_pages(
                     hashes[first * HASH : (first + n) * HASH] = listed[at : (at := at + n * HASH)]
             elif into is not None:
                 if not size or _hashes(block, size) != listed:
-                    raise Damaged(segment.name, "a page does not have its hash")
+                    raise Damaged(segment.name, "a page does not match its hash")
                 view = memoryview(block)
                 at = 0
                 for first, n in _runs(numbers):
                     into.seek(first * size)
                     into.write(view[at : (at := at + n * size)])
         if Pages(size, bytes(hashes)).id != segment.id:
-            raise Damaged(segment.name, "its pages do not have its digest")
+            raise Damaged(segment.name, "its pages do not match the digest in its name")
     return Pages(size, bytes(hashes))

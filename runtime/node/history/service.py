@@ -49,15 +49,16 @@ from torpor.backoff import Backoff
 __all__ = ["Entry", "Histories", "Page", "Source"]
 
 INCOMPLETE: Final = "incomplete"
-"""An empty file in a history that may lack what other members have."""
+"""The name of an empty marker file in a history's directory. It means that the history may lack
+segments that other members have, and is to be filled from them."""
 _SETTLE_S: Final = 5.0
 _SETTLE_POLL_S: Final = 0.02
 _SETTLE_AGAIN_S: Final = 0.05
 _FILL_S: Final = 2.0
 _FILL_AGAIN_S: Final = 300.0
 _CLOCKS_NS: Final = 5 * 10**9
-"""Nanoseconds by which a requested time may be ahead of this node's clock, and still mean the
-present."""
+"""A requested time that is at most this many nanoseconds ahead of this node's clock is taken as the
+present, and not rejected as being in the future."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -66,12 +67,12 @@ class Histories(Service):
     """All histories of this node, and access to those of others. It belongs to one trio thread.
 
     Args:
-        state: The engine's. It is only read.
-        run_of: The rqlited of an incarnation, if it starts or runs.
+        state: The engine's state, which is only read.
+        run_of: Returns the rqlited process of an incarnation, if that is starting or running.
         tasks: A nursery that outlives all callers.
-        live: The nodes that are live.
-        keep_s: The retention.
-        limit: Bytes that the histories of an application may hold; 0: no limit.
+        live: Returns the peer ids of the nodes that are live.
+        keep_s: The retention of history, in seconds.
+        limit: Returns the bytes that an application's histories may take, or 0 for no limit.
     """
 
     def __init__(
@@ -98,19 +99,22 @@ class Histories(Service):
         self._unarchived = Unarchived(state, self.archiver, tasks)
         self._peers = Peers(network, self.archiver, self._unarchived)
         self._incomplete: dict[str, float] = {}
-        """History → when to fill its gaps, by trio's clock."""
-        self._givers: dict[str, Sequence[Peer]] = {}
-        """For each history, the nodes from which this one fetched it as a new member. They may no
-        longer be members."""
+        """For each history that may have gaps, the time on trio's clock at which to try to fill
+        them."""
+        self._fetched_from: dict[str, Sequence[Peer]] = {}
+        """For each history, the nodes from which this node fetched it for a new generation. They
+        are also used to fill its gaps, although they may no longer be members."""
         self.archiver.on_gap = self._mark_incomplete
         self.sources: list[Source] = []
         """Further sources of segments, such as the bucket. They are tried after the members."""
         self.wake: Callable[[Record], Awaitable[object]] | None = None
-        """Wakes a database, and returns when that has succeeded or failed."""
+        """The function that wakes a database, and returns when the wake has succeeded or failed. It
+        is set after construction."""
         shutil.rmtree(directories.history_scratch, ignore_errors=True)
 
     async def run(self) -> None:
-        """Fill the gaps in histories until cancelled."""
+        """Until cancelled, copy missing segments from other members into the histories that are
+        marked as incomplete."""
 
         def marked() -> list[str]:
             return [
@@ -137,13 +141,13 @@ class Histories(Service):
                     self._incomplete.setdefault(history, trio.current_time() + _FILL_AGAIN_S)
 
     def history(self, history: str) -> History:
-        """This node's directory, which may not exist."""
+        """Return this node's copy of the history with this id. Its directory may not exist."""
         return self.archiver.history(history)
 
     def origin_size(self, record: Record) -> int | None:
-        """Estimate the bytes of a database whose generation has not run on this node yet. Returns
-        None if it has run, or if this node lacks its origin. It blocks, and may be called in any
-        thread."""
+        """Estimate from history the size in bytes of a restored, forked or imported database whose
+        current generation has not run on this node yet. Returns None if it has run, if it starts
+        empty, or if this node lacks the segments. This blocks, and may be called in any thread."""
         generation = record.generation
         incarnation = record.incarnation
         files = self._directories.replica(record.creation.internal, incarnation)
@@ -164,12 +168,14 @@ class Histories(Service):
     async def fetch(
         self, incarnation: str, generation: Generation, sources: Sequence[Peer] = ()
     ) -> None:
-        """See :class:`protocol.effects.Fetch`."""
+        """Durably copy into this node's history all segments that it needs to start ``generation``:
+        those of its origin, and of the previous generation's end. ``sources`` are nodes that have
+        them. This runs the effect :class:`protocol.effects.Fetch`."""
         history = self.history(incarnation)
         origins = [generation.origin]
         if (end := generation.end) is not None:
             origins.append(Origin(incarnation, end.position, end.term))
-            self._givers[incarnation] = sources
+            self._fetched_from[incarnation] = sources
         async with self.archiver.files_lock(incarnation):
             await self.archiver.thread(history.pin, generation)
             new_member = (
@@ -180,8 +186,9 @@ class Histories(Service):
                     for origin in origins:
                         await self._obtain(history, origin, sources)
                 except HistoryError as error:
-                    # A generation may sleep for longer than the retention before it first runs.
-                    # Its start has the same contents, and exists only if it was published.
+                    # The origin may have expired, if the generation has hibernated for longer than
+                    # the retention without ever running. Its own first position has the same
+                    # contents, and exists only if the generation was published.
                     try:
                         await self._obtain(history, Origin(incarnation, generation.start), sources)
                     except HistoryError:
@@ -191,7 +198,8 @@ class Histories(Service):
     # Transfers.
 
     def _others(self, peers: Iterable[Peer]) -> tuple[list[Source], list[Peer]]:
-        """The other nodes among these: the live ones, and those that are down."""
+        """Divide ``peers``, apart from this node, into two lists: the live ones as sources of
+        segments, and the ids of those that are down."""
         live = self._live()
         others = sorted({*peers} - {self._state.config.peer})
         up: list[Source] = [OtherNode(self._peers, peer) for peer in others if peer in live]
@@ -200,18 +208,19 @@ class Histories(Service):
     async def _locate(
         self, transfer: Transfer, origin: Origin, sources: Sequence[Peer] = ()
     ) -> None:
-        """Search for the segments that ``origin`` needs: first on this node, then on other nodes,
-        and last in the bucket. It stops as soon as they are found."""
+        """List segments into ``transfer`` until it knows of all that are needed to rebuild
+        ``origin``: first on this node, then on other nodes, and last in the bucket. Nothing is
+        downloaded."""
         ids = [*dict.fromkeys((origin.history, transfer.into.id))]
 
-        def found() -> bool:
+        def is_located() -> bool:
             return transfer.holds(origin)
 
         await transfer.list_local(source := self.history(origin.history))
-        if not found() and origin.history in self._state.replicas:
+        if not is_located() and origin.history in self._state.replicas:
             await transfer.list_remote([(self._unarchived, origin.history)])
             await transfer.list_local(source)
-        if not found():
+        if not is_located():
             records = [
                 self._state.records[history_id]
                 for history_id in ids
@@ -220,16 +229,18 @@ class Histories(Service):
             known = [*sources, *(peer for record in records for peer in record.peers)]
             nodes, down = self._others(known or self._live())
             await transfer.list_remote(
-                [(node, history_id) for node in nodes for history_id in ids], found
+                [(node, history_id) for node in nodes for history_id in ids], is_located
             )
-            if down and not found():
+            if down and not is_located():
                 transfer.errors.append(Unavailable("a node that may have it is down"))
-        if not found():
+        if not is_located():
             await transfer.list_remote(
-                [(fallback, history_id) for fallback in self.sources for history_id in ids], found
+                [(fallback, history_id) for fallback in self.sources for history_id in ids],
+                is_located,
             )
 
     async def _obtain(self, into: History, origin: Origin, sources: Sequence[Peer]) -> None:
+        """Find all segments that are needed to rebuild ``origin``, and copy them into ``into``."""
         if not origin.history:
             return
         transfer = Transfer(self.archiver, into)
@@ -255,7 +266,8 @@ class Histories(Service):
 
     @asynccontextmanager
     async def _scratch(self, history: str) -> AsyncGenerator[History]:
-        """A directory for the segments that one read needs."""
+        """Yield an empty temporary history into which one read can download segments. It is deleted
+        when the block ends."""
         place = self._directories.history_scratch / randomness.name()
         try:
             yield History(place / self.history(history).id)
@@ -275,9 +287,10 @@ class Histories(Service):
         term: int = 0,
         sources: Sequence[Peer] = (),
     ) -> None:
-        """Write the database at exactly this position (H3) to ``path``, atomically. The
-        result is an outer file in WAL mode, as rqlited had it. For ``term``, see :class:`Origin`.
-        The first position of a generation has the contents of its origin."""
+        """Rebuild the database at exactly this position (H3), and atomically put the file at
+        ``path``. Segments that this node lacks are fetched. The result is the file as rqlited had
+        it (the outer file), in WAL mode. A nonzero ``term`` means that the position is the end of a
+        stopped Raft log with that last term; see :class:`Origin`."""
         origin = Origin(history, position, term)
         own = self.history(history)
         poll = threads.check_cancelled
@@ -305,8 +318,9 @@ class Histories(Service):
                     self.archiver.discard(own, error)
 
     async def materialize_present(self, record: Record, path: Path, *, wake: bool) -> None:
-        """Write a database with all acknowledged writes to ``path``. For ``wake``, see
-        :meth:`resolve`."""
+        """Rebuild the database with all acknowledged writes, and put the file at ``path``. If it
+        has stopped with writes that may not be committed, it is woken first, or without ``wake``
+        this raises :class:`Unsettled`."""
         replica = self._state.replicas.get(record.incarnation)
         # The replica alone does not show that the database has never run, because the other members
         # may have run while this node was down.
@@ -321,11 +335,12 @@ class Histories(Service):
         await self.materialize(record.incarnation, position, path)
 
     @asynccontextmanager
-    async def _everything(
+    async def _listed_everywhere(
         self, history: str, *, bucket: bool, through: Position | None = None
     ) -> AsyncGenerator[Transfer]:
-        """Yield a transfer that has listed all that the members have. The bucket is listed too if
-        ``bucket`` is set, if the generation is evicted, or if the members can restore nothing.
+        """Yield a :class:`Transfer` that has listed the segments of this history on all live
+        members. The bucket is listed too if ``bucket`` is set, if the database is evicted, or if
+        the members can restore nothing.
 
         ``through`` is a position that a member has reported. If that member has failed since, this
         raises :class:`Unavailable`, so that a reader does not take an earlier write for the
@@ -347,24 +362,27 @@ class Histories(Service):
     async def writes_after(
         self, history: str, after: Position, *, present: Position, bucket: bool = False
     ) -> tuple[list[Write], Position]:
-        """Like :meth:`Archiver.committed`, but from what all members have; see
-        :func:`search.writes_after`. ``present`` is a result of :meth:`resolve`, and the writes do
-        not end before it. With ``bucket``, what the members lack is read from the bucket."""
-        async with self._everything(history, bucket=bucket, through=present) as transfer:
+        """Return the next few MiB of committed writes after the position ``after``, and the
+        position from which to continue, using the segments of all members (see
+        :func:`search.writes_after`). ``present`` is the current position from :meth:`resolve`, and
+        :class:`Unavailable` is raised if the members' segments end before it. With ``bucket``, what
+        they lack is read from the bucket."""
+        async with self._listed_everywhere(history, bucket=bucket, through=present) as transfer:
             return await search.writes_after(transfer, history, after)
 
     async def entries(
         self, history: str, *, before: Position | None = None, limit: int = 100, **wanted: Any
     ) -> Page:
-        """The newest writes before a position. ``wanted`` has the fields of a
-        :class:`search.Filter`. A page may have fewer than ``limit`` although more follow. A fork
-        lists only its own."""
+        """Search the history for writes, and return one page of them, newest first. ``before`` is
+        the cursor of the previous page, and ``wanted`` has the fields of a :class:`search.Filter`.
+        A page may have fewer than ``limit`` entries although more follow. A fork's pages omit the
+        writes of its source."""
         present = None
         if before is None and history in self._state.records:
             # Without a majority, the node still shows the writes that it has.
             with suppress(Unavailable):
-                present = await self._now(history)
-        async with self._everything(history, bucket=False, through=present) as transfer:
+                present = await self._present_position(history)
+        async with self._listed_everywhere(history, bucket=False, through=present) as transfer:
             if transfer.errors and not transfer.timeline(history).segments:
                 raise Unavailable(f"no member has responded: {transfer.errors[0]}")
             return await search.entries(
@@ -380,16 +398,17 @@ class Histories(Service):
         at: Position | None = None,
         wake: bool = True,
     ) -> Position:
-        """A position that can be materialized.
+        """Turn a point in a database's past into a position that history can rebuild.
 
         Args:
-            time: Unix nanoseconds. The last write before the first one that is later.
-            before: The position just before this one. Before a restore, that is its undo.
-            at: This position itself.
+            time: Return the position that the database had at this time, in Unix nanoseconds.
+            before: Return the position just before this one. For the position of a restore, that is
+                the end of the previous generation, which undoes the restore.
+            at: Return this position itself, after checking that history has it.
 
-        Without any of these it is now: a position that includes every acknowledged write. That
-        wakes a database only if it has stopped with writes that are not known to be committed.
-        Without ``wake``, that raises :class:`Unsettled` instead.
+        Without any of these, the result is the present: a position that includes every acknowledged
+        write. For that, a database is woken only if it has stopped with writes that are not known
+        to be committed. Without ``wake``, :class:`Unsettled` is raised in that case.
 
         Raises:
             Gap: History does not have it. :class:`Expired` and :class:`NotYet` say why.
@@ -398,13 +417,15 @@ class Histories(Service):
         if time is not None:
             return await self._at_time(history, time)
         if (position := before or at) is None:
-            return await (self._now(history) if wake else self._settle(history))
+            return await (self._present_position(history) if wake else self._settle(history))
         if before is not None:
             position = await self._before(history, before)
         await self._check(history, position)
         return position
 
     async def _check(self, history: str, position: Position) -> None:
+        """Raise :class:`Gap` or :class:`Unavailable` unless the segments that rebuild ``position``
+        can be found on some node or in the bucket."""
         origin = Origin(history, position)
         for again in (True, False):
             async with self._scratch(history) as scratch:
@@ -415,7 +436,7 @@ class Histories(Service):
             except NotYet as gap:
                 if not again or history not in self._state.records:
                     raise transfer.explain(gap) from None
-                if position > await self._now(history):
+                if position > await self._present_position(history):
                     raise
             except Gap as gap:
                 raise transfer.explain(gap) from None
@@ -423,7 +444,7 @@ class Histories(Service):
                 return
 
     async def _before(self, history: str, position: Position) -> Position:
-        async with self._everything(history, bucket=False) as transfer:
+        async with self._listed_everywhere(history, bucket=False) as transfer:
             timeline = transfer.timeline(history)
         link = timeline.link(position.generation)
         if link is not None and link.position == position:
@@ -441,7 +462,7 @@ class Histories(Service):
         bucket = False
         present = None
         while True:
-            async with self._everything(history, bucket=bucket, through=present) as transfer:
+            async with self._listed_everywhere(history, bucket=bucket, through=present) as transfer:
                 try:
                     position, later = await search.at_time(transfer, history, time)
                     transfer.timeline(history).plan(Origin(history, position))
@@ -456,10 +477,12 @@ class Histories(Service):
                         bucket = True
                         continue
             # The members that were listed may not have applied a write before that time yet.
-            present = await self._now(history)
+            present = await self._present_position(history)
             settled = True
 
-    async def _now(self, history: str) -> Position:
+    async def _present_position(self, history: str) -> Position:
+        """Return a position that includes every acknowledged write. The database is woken if that
+        is the only way to find out which writes are committed."""
         try:
             return await self._settle(history)
         except Unsettled:
@@ -469,9 +492,9 @@ class Histories(Service):
         return await self._settle(history, waking=True)
 
     async def archive_everywhere(self, history: str) -> None:
-        """Have the live members archive what they know to be committed. A bookmark needs that,
-        because a log is cut without archiving if the disk is short. Raises the first error if no
-        member has succeeded."""
+        """Have all live members copy the committed part of their Raft logs into their histories. A
+        new bookmark needs that, because a log is truncated without being archived when the disk is
+        nearly full. Raises the first error if no member has succeeded."""
 
         async def archive(peer: Peer) -> None:
             await self._progress(peer, history, archive=True)
@@ -494,8 +517,8 @@ class Histories(Service):
         seal. With ``waking``, it waits for members that have not started their rqlited yet."""
         reports: dict[Peer, Progress] = {}
         last_writes: dict[tuple[int, Peer], int] = {}
-        """The lowest last write that each member has reported, by generation and peer. Keeping the
-        lowest means that new writes cannot postpone the result."""
+        """For each generation and peer, the lowest index that the member has reported as its last
+        write. Keeping the lowest means that a stream of new writes cannot postpone the result."""
 
         def reached(record: Record) -> Position | None:
             number = record.generation.number
@@ -549,8 +572,9 @@ class Histories(Service):
     # Whole histories.
 
     async def stage(self, file: Path) -> Origin:
-        """Make a history on this node from a checked SQLite file without a write-ahead log. It is
-        deleted after a day."""
+        """Store an imported SQLite file as a temporary history with a single checkpoint, and return
+        its position for use as a database's origin. The file must have been validated, and have no
+        write-ahead log. Retention deletes the history after a day."""
         history = self.history(f"{STAGED}{randomness.name(16)}")
         position = Position(1, 1)
         try:
@@ -564,9 +588,9 @@ class Histories(Service):
         return Origin(history.id, position)
 
     async def delete(self, history: str) -> None:
-        """Durably delete this node's directory."""
+        """Durably delete this node's copy of a history, with its whole directory."""
         self._incomplete.pop(history, None)
-        self._givers.pop(history, None)
+        self._fetched_from.pop(history, None)
         self.archiver.growth.forget(history)
         async with self.archiver.files_lock(history), self.archiver.log_lock(history):
             await self.archiver.thread(self.history(history).erase)
@@ -580,8 +604,10 @@ class Histories(Service):
                 self.history(history).path.joinpath(INCOMPLETE).touch()
 
     async def fill(self, incarnation: str) -> None:
-        """Copy what the other members have within the window, and this member lacks. In a cluster
-        that evicts nothing, an evicted generation is a restored one, which the bucket has."""
+        """Copy from the other members the segments that this node's history lacks, as far as the
+        retention keeps them. The bucket is used too if the database is marked as evicted although
+        ``history.evict_after`` is not set, which means that the cluster was restored from a
+        backup."""
         history = self.history(incarnation)
         archiver = self.archiver
         record = self._state.records.get(incarnation)
@@ -596,10 +622,10 @@ class Histories(Service):
             return bool(replica is None or (evicted and not restored)) or not history.path.exists()
 
         if unwanted():
-            self._givers.pop(incarnation, None)
+            self._fetched_from.pop(incarnation, None)
             return
         transfer = Transfer(archiver, history)
-        givers = self._givers.get(incarnation, ())
+        givers = self._fetched_from.get(incarnation, ())
         await transfer.list_local()
         await self._list_all(transfer, incarnation, givers, bucket=restored)
         cutoff = self.retention.cutoff(incarnation)
@@ -638,10 +664,11 @@ class Histories(Service):
                     await transfer.store([wanted])
                 else:
                     await transfer.obtain(Origin(incarnation, wanted))
-        # The mark must outlast the gaps, and copied idle ranges and links are not durable yet.
+        # Sync before the file `incomplete` is removed. The copied idle segments and links are not
+        # durable yet, so a crash could otherwise leave gaps that nothing marks.
         await archiver.thread(history.sync)
         if transfer.errors or transfer.lost or self._others(self.members(incarnation))[1]:
             raise Unavailable("a member has not responded")
-        self._givers.pop(incarnation, None)
+        self._fetched_from.pop(incarnation, None)
         if incarnation not in self._incomplete:
             history.path.joinpath(INCOMPLETE).unlink(missing_ok=True)

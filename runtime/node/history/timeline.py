@@ -1,10 +1,12 @@
-"""Decides from file names alone which segments a position needs, and which are needless.
+"""Decides from file names alone which segments are needed to rebuild a database at a position, and
+which can be deleted.
 
 It is pure, so the same code plans over a directory, the listings of several members, or a bucket.
 Segments may overlap: a position has one content, whoever archived it (H1).
 
-A position is its newest complete checkpoint, then the writes after it. Without such a checkpoint it
-is the origin of its generation, which is planned in the same way, then the writes.
+A position is built from the newest complete checkpoint at or before it, by replaying the writes in
+between. If its generation has no such checkpoint, the replay starts from the generation's origin,
+which is planned in the same way. A checkpoint is *complete* if all that it builds on are present.
 """
 
 from __future__ import annotations
@@ -23,11 +25,12 @@ from runtime.node.history.errors import Expired, Gap, NotYet
 from runtime.node.history.segment import Segment
 
 _Key = tuple[str, int]
-"""A history and one of its generations."""
+"""The id of a history, and the number of one of its generations."""
 
 
 class Step(NamedTuple):
-    """The writes of ``(after, through]``, which ``segment`` has among others."""
+    """An instruction to read the writes with the Raft indexes ``(after, through]`` from
+    ``segment``, which may cover a wider range."""
 
     segment: Segment
     after: int
@@ -36,55 +39,61 @@ class Step(NamedTuple):
 
 @frozen
 class Plan:
-    """How to materialize a position."""
+    """The recipe for rebuilding a database at one position: apply the checkpoints in ``chain``, and
+    then replay the writes in ``steps``."""
 
     chain: tuple[Segment, ...] = ()
-    """The checkpoints to apply, with the base first. If there are none, the plan begins with the
-    empty database."""
+    """The checkpoints to apply in order: a full one, and then incremental ones. If there are none,
+    the plan begins with the empty database."""
     steps: tuple[Step, ...] = ()
     links: tuple[Segment, ...] = ()
-    """The links that lead from the checkpoint's generation to the position's, or that promote a
-    tail."""
+    """The ``link`` segments that the plan relies on. They connect each generation on the way to its
+    origin, or show that a ``tail`` segment in ``steps`` counts as committed."""
 
     @property
     def segments(self) -> list[Segment]:
-        """Exactly the files that are needed."""
+        """All segments that the plan needs, each once."""
         steps = (step.segment for step in self.steps)
         return [*dict.fromkeys((*self.chain, *steps, *self.links))]
 
 
 def ended(link: Segment) -> Origin | None:
-    """The end of the generation before a link or pin, as an origin."""
+    """Return the last position of the generation before the one that this link or pin starts,
+    together with its Raft term. Returns None if there was no earlier generation."""
     return None if link.end is None else Origin(link.history, link.end.position, link.end.term)
 
 
-def _named(tail: Segment) -> Origin:
+def _end_of_tail(tail: Segment) -> Origin:
     return Origin(tail.history, tail.position, tail.term)
 
 
 def _order(segment: Segment) -> tuple[Position, bool, int, str]:
-    """Of several checkpoints of one position, a plan takes the last. That has to be the base, or
-    the chain that it was made to replace would never expire."""
+    """Return the key by which segments are sorted, mainly their position. Among checkpoints of one
+    position the full one sorts last, so that plans use it. Otherwise the old checkpoints that it
+    was made to replace would never expire."""
     is_base = segment.kind == "checkpoint" and not segment.parent
     return segment.position, is_base, segment.time, segment.name
 
 
 class Timeline:
-    """What these segments hold of ``history``. They may include those of the histories that it was
-    forked from."""
+    """An index of a set of segments, which shows what they can restore of the history with the id
+    ``history``. The set may include segments of the histories from which that one was forked."""
 
     def __init__(self, history: str, segments: Iterable[Segment]) -> None:
         self.history = history
         self.segments = sorted(set(segments), key=_order)
         self._links: dict[_Key, Segment] = {}
         self._ranges = defaultdict[_Key, list[Segment]](list)
-        """The committed ranges of each generation, in ascending order of ``through``."""
+        """For each generation, the segments that cover ranges of committed log entries, in
+        ascending order of ``through``."""
         self._tails = defaultdict[Origin, list[Segment]](list)
         self._checkpoints = defaultdict[_Key, list[Segment]](list)
-        """The checkpoints of each generation whose chain is complete, in ascending order."""
+        """For each generation, the checkpoints whose ancestors are all present, in ascending
+        order."""
         self._parents: dict[Segment, Segment | None] = {}
         self._promoted: dict[Origin, Segment] = {}
-        """The positions that links name, each with such a link."""
+        """Maps each position that a link names, as its origin or as the previous generation's end,
+        to that link. A ``tail`` segment that ends at such a position counts as committed."""
         by_id: dict[tuple[str, str], Segment] = {}
         for segment in self.segments:
             # Each member has its own link for a generation, and the earliest comes first.
@@ -96,7 +105,7 @@ class Timeline:
         for segment in self.segments:
             key = segment.history, segment.generation
             if segment.kind == "tail":
-                self._tails[_named(segment)].append(segment)
+                self._tails[_end_of_tail(segment)].append(segment)
             if segment.kind == "checkpoint":
                 parent = by_id.get((segment.history, segment.parent))
                 if parent is not None or not segment.parent:
@@ -108,13 +117,13 @@ class Timeline:
                 self._ranges[key].append(segment)
 
     def _is_promoted(self, segment: Segment) -> bool:
-        return segment.kind == "tail" and _named(segment) in self._promoted
+        return segment.kind == "tail" and _end_of_tail(segment) in self._promoted
 
     # What there is.
 
     def generations(self) -> list[int]:
-        """Return the generations of this history of which any segment is here, in ascending
-        order."""
+        """Return the numbers of this history's generations that have a link, a checkpoint or
+        committed log entries among the segments, in ascending order."""
         keys = (*self._links, *self._ranges, *self._checkpoints)
         return sorted({number for history, number in keys if history == self.history})
 
@@ -122,12 +131,14 @@ class Timeline:
         return self._links.get((self.history, generation))
 
     def ranges(self, generation: int) -> list[Segment]:
-        """The committed writes and idle ranges of a generation, by their ends."""
+        """Return the segments that cover committed log entries of a generation, with or without
+        writes, in ascending order of their last index."""
         return self._ranges.get((self.history, generation), [])
 
     def archived(self, generation: int) -> int:
-        """The highest index of this generation up to which the log needs no archiving any more. 0
-        if nothing of it is here. There may be gaps below."""
+        """Return the highest committed Raft index that the segments reach in this generation, or 0
+        if it has none. Archiving continues after that index, although there may be gaps below
+        it."""
         key = self.history, generation
         last = (*self._ranges.get(key, ())[-1:], *self._checkpoints.get(key, ())[-1:])
         return max(
@@ -135,19 +146,22 @@ class Timeline:
         )
 
     def end(self, generation: int) -> int | None:
-        """The index at which a generation ended; None if no successor is known."""
+        """Return the last Raft index of a generation that has ended, or None if no link of a later
+        generation names its end."""
         for (history, _), link in self._links.items():
             if history == self.history and link.end and link.end.generation == generation:
                 return link.end.index
         return None
 
     def head(self) -> Position | None:
-        """The newest position that can be materialized."""
+        """Return the newest position at which the segments can rebuild the database, or None if
+        there is no such position."""
         return next(filter(self._has, reversed(self._edges())), None)
 
     def oldest(self) -> Position | None:
-        """The oldest position that can be materialized. The empty database always can, so it counts
-        only with the writes after it."""
+        """Return the oldest position at which the segments can rebuild the database, or None. The
+        initial empty database can always be rebuilt, so it counts only if the log entry after it is
+        still here, or if nothing follows it."""
         edges = self._edges()
         link = self.link(1)
         if link is not None and not link.origin.history and len(edges) > 1:
@@ -155,6 +169,8 @@ class Timeline:
         return next(filter(self._has, edges), None)
 
     def _edges(self) -> list[Position]:
+        """Return the positions at which this history's segments end, other than pins, in ascending
+        order."""
         own = (
             segment
             for segment in self.segments
@@ -166,33 +182,35 @@ class Timeline:
         return self.holds(Origin(self.history, position))
 
     def checkpoints(self) -> list[Segment]:
-        """The complete checkpoints of this history, in ascending order."""
+        """Return this history's checkpoints whose ancestors are all present, in ascending order."""
         return [checkpoint for checkpoint in self._parents if checkpoint.history == self.history]
 
     def chain(self, checkpoint: Segment) -> tuple[Segment, ...]:
-        """A complete checkpoint and its ancestors, the base first."""
-        found = [checkpoint]
-        while (parent := self._parents[found[-1]]) is not None:
-            found.append(parent)
-        return tuple(reversed(found))
+        """Return the checkpoints that must be applied to restore ``checkpoint``: a full one first,
+        then the incremental ones, and ``checkpoint`` itself last."""
+        newest_first = [checkpoint]
+        while (parent := self._parents[newest_first[-1]]) is not None:
+            newest_first.append(parent)
+        return tuple(reversed(newest_first))
 
     def steps(self, generation: int) -> list[Step]:
-        """All writes of a generation that are here, once each and in ascending order. A gap shows
-        as a step that does not begin where the one before it ends."""
+        """Return steps that read each available write of a generation exactly once, in ascending
+        order. Where writes are missing, a step does not begin at the end of the step before it."""
         ranges = self.ranges(generation)
         end = self.end(generation)
-        found: list[Step] = []
+        newest_first: list[Step] = []
         index = self.archived(generation) if end is None else end
         while index:
             index, steps = _reach(ranges, index, 0)
-            found += steps
+            newest_first += steps
             index = max(
                 (segment.through for segment in ranges if segment.through < index), default=0
             )
-        return found[::-1]
+        return newest_first[::-1]
 
     def covers(self, generation: int, after: int, through: int) -> bool:
-        """Whether all writes of ``(after, through]`` are here."""
+        """Return whether the segments cover the Raft indexes ``(after, through]`` of a generation
+        without a gap."""
         if through <= after:
             return True
         spans = self._spans.get((self.history, generation), [])
@@ -201,7 +219,8 @@ class Timeline:
 
     @cached_property
     def _spans(self) -> dict[_Key, list[tuple[int, int]]]:
-        """The longest ranges ``(after, through]`` without a gap, in ascending order."""
+        """For each generation, the maximal index ranges ``(after, through]`` that its segments
+        cover without a gap, in ascending order."""
         joined: dict[_Key, list[tuple[int, int]]] = {}
         for key, ranges in self._ranges.items():
             spans = joined[key] = []
@@ -215,18 +234,20 @@ class Timeline:
     # Plans.
 
     def holds(self, origin: Origin) -> bool:
+        """Return whether the segments are enough to rebuild the database at ``origin``."""
         return isinstance(self._plan(origin), Plan)
 
     def plan(self, origin: Origin) -> Plan:
         """Return the plan that materializes exactly ``origin``. If a segment is missing, this
         raises :class:`Gap` or a subclass, and never plans an earlier position instead (H3)."""
-        found = self._plan(origin)
-        if isinstance(found, Plan):
-            return found
-        raise self._explain(origin, found)
+        plan_or_missing = self._plan(origin)
+        if isinstance(plan_or_missing, Plan):
+            return plan_or_missing
+        raise self._explain(origin, plan_or_missing)
 
     def _plan(self, origin: Origin) -> Plan | Origin:
-        """The plan, or the newest position on its way that is missing."""
+        """Return the plan for ``origin``. If segments are missing, return instead the position at
+        which the search backwards from ``origin`` has met a gap."""
         steps: list[Step] = []
         links: list[Segment] = []
         chain: tuple[Segment, ...] = ()
@@ -241,12 +262,12 @@ class Timeline:
             ]
             floor = starts[-1].through if starts else link.through if link else 0
             low = index
-            found = list[Step]()
+            tail_steps = list[Step]()
             if floor < index and (tails := self._tails.get(origin)):
                 low = max(floor, (tail := min(tails, key=lambda segment: segment.after)).after)
-                found.append(Step(tail, low, index))
-            low, more = _reach(self._ranges.get(key, []), low, floor)
-            steps += (*found, *more)
+                tail_steps.append(Step(tail, low, index))
+            low, range_steps = _reach(self._ranges.get(key, []), low, floor)
+            steps += (*tail_steps, *range_steps)
             if low != floor or not (starts or link) or link in links:
                 return Origin(origin.history, Position(key[1], low))
             if starts:
@@ -260,14 +281,17 @@ class Timeline:
                 break
             origin = link.origin
         links += [
-            self._promoted[_named(segment)] for segment, *_ in steps if self._is_promoted(segment)
+            self._promoted[_end_of_tail(segment)]
+            for segment, *_ in steps
+            if self._is_promoted(segment)
         ]
         return Plan(chain, tuple(reversed(steps)), tuple(links))
 
     def _with_same_origin(self, link: Segment) -> Plan | None:
-        """Return the plan of an earlier generation's start, if that has this link's origin and a
-        checkpoint. An eviction copies the origin of a generation that has never run. If that has
-        slept for longer than the retention, only this checkpoint still has those contents."""
+        """Return a plan for the start of an earlier generation that has the same origin as ``link``
+        and a checkpoint at its start, or None. Such a pair arises when a generation that has never
+        run is evicted to the bucket. If the shared origin has expired by then, only this checkpoint
+        still has its contents."""
         for key, earlier in reversed(self._links.items()):
             same = (earlier.history, earlier.origin) == (link.history, link.origin)
             if same and earlier.generation < link.generation:
@@ -277,6 +301,8 @@ class Timeline:
         return None
 
     def _explain(self, origin: Origin, missing: Origin) -> Gap:
+        """Return the error that tells the user why ``origin`` cannot be rebuilt. ``missing`` is the
+        position at which planning has met a gap."""
         position = origin.position
         whole = self if origin.history == self.history else Timeline(origin.history, self.segments)
         edges = whole._edges()
@@ -298,14 +324,15 @@ class Timeline:
             for segment in known
             if segment.generation == number and segment.through < low
         ]
-        lacks = f"the writes from {number}.{max(before) + 1} to" if before else "all up to"
+        lacks = f"the writes from {number}.{max(before) + 1} to" if before else "everything up to"
         return Gap(f"{position} cannot be restored: history lacks {lacks} {missing.position}")
 
     # What to upload, and what to delete.
 
     def published(self) -> list[Segment]:
-        """Return the segments that count as history. That excludes pins, tails that no link names,
-        and idle ranges that nothing follows, so a wake without a write adds nothing."""
+        """Return the segments that are a lasting part of the history, and so may be uploaded or
+        merged. That excludes pins, tails that no link has confirmed, and idle ranges at the end of
+        a generation, so a wake without a write adds nothing."""
         last = defaultdict[_Key, int](int)
         for segment in self.segments:
             if segment.kind in ("writes", "checkpoint"):
@@ -324,10 +351,11 @@ class Timeline:
         ]
 
     def needless(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
-        """The segments that are older than ``cutoff`` (Unix nanoseconds), and that no later moment,
-        no bookmark and no pending reconfiguration needs (H8)."""
+        """Return the segments that can be deleted: those older than ``cutoff`` (Unix nanoseconds)
+        that are not needed to restore a later moment, a bookmark, or a proposed generation (H8)."""
         head = self.head()
-        # Without a head, the segments here may be half of a transfer, so all of them stay.
+        # If no position can be rebuilt, a transfer may still be bringing the rest, so all segments
+        # stay.
         if head is None:
             return []
         current = self.generations()[-1]
@@ -342,11 +370,12 @@ class Timeline:
         for origin in {*positions, *self._starts(needed)}:
             with suppress(Gap):
                 needed.update(self.plan(origin).segments)
-        # A link also says where the generation before it ended, and promotes its tail.
+        # Keep the links of all generations that are still needed, because a link also says where
+        # the generation before it ended, and confirms that generation's tail.
         first = min(
             (segment.generation for segment in needed if segment.history == self.history), default=0
         )
-        tails = {_named(segment) for segment in needed if segment.term}
+        tails = {_end_of_tail(segment) for segment in needed if segment.term}
         lowest = defaultdict[_Key, int](lambda: 1 << 64)
         for segment in needed:
             if segment.time > cutoff:
@@ -369,6 +398,8 @@ class Timeline:
         ]
 
     def _is_wanted(self, segment: Segment, cutoff: int, head: Position, current: int) -> bool:
+        """Return whether retention keeps a segment for its own sake, and not only because another
+        one builds on it. ``current`` is the number of the newest generation."""
         if segment.history != self.history:
             return False
         if segment.kind == "pin":
@@ -380,7 +411,8 @@ class Timeline:
         return segment.time > cutoff or segment.position > head
 
     def _starts(self, wanted: Iterable[Segment]) -> Iterator[Origin]:
-        """The positions on which these segments build."""
+        """Yield the positions that must stay restorable for these segments to be usable: the start
+        of each unbroken run of log entries, and the positions that links and pins name."""
         reached = dict[int, int]()
         for segment in sorted(wanted, key=lambda segment: (segment.generation, segment.after)):
             if segment.kind in ("link", "pin"):
@@ -394,8 +426,9 @@ class Timeline:
                     )
 
     def _checkpoints_within(self, ranges: Iterable[Segment]) -> list[Segment]:
-        """Return the checkpoints that lie within these ranges. A merged range outlives their times,
-        and the writes after it build on them once it has expired."""
+        """Return the checkpoints whose positions lie within the index ranges of these segments.
+        Retention keeps them even if they are old: a merged segment expires only with its newest
+        write, and after that the later writes have to be replayed from such a checkpoint."""
         covers = Timeline(self.history, ranges).covers
         return [
             checkpoint
@@ -405,8 +438,9 @@ class Timeline:
 
 
 def _reach(ranges: list[Segment], index: int, floor: int) -> tuple[int, list[Step]]:
-    """How far down from ``index`` these ranges reach without a gap, at most to ``floor``; and the
-    steps, the newest first. ``ranges`` are in ascending order of their ends."""
+    """Follow the segments ``ranges`` backwards from the Raft index ``index``, until a gap or
+    ``floor``. Return the index that was reached, and the steps that read the covered entries,
+    newest first. ``ranges`` must be in ascending order of ``through``."""
     steps: list[Step] = []
     best = None
     at = len(ranges)

@@ -1,8 +1,8 @@
-"""Brings segments into one directory from wherever they are.
+"""Copies segments into one local directory from other local histories, other nodes or the bucket.
 
-Members cut their segments at different indexes, so a file often has one holder only. If that fails,
-or its copy is damaged, the position is planned again without it. The places are listed again first,
-because a compaction may have replaced the file.
+Members end their segments at different indexes, so often only one node has a given file. If that
+node fails, or its copy is damaged, the position is planned again without the file. All sources are
+listed again first, because a compaction may have replaced it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ _DOWNLOADS: Final = 4
 _RELISTS: Final = 5
 
 _Place = tuple[Source, str]
-"""A source, and the id of one of its histories."""
+"""A place to get segments from: a source, such as a node or the bucket, and the id of a history
+there."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -38,7 +39,8 @@ log = structlog.stdlib.get_logger("history")
 async def run_for_each(
     items: Iterable[T], work: Callable[[T], Awaitable[bool | None]]
 ) -> list[HistoryError | OSError]:
-    """Run ``work`` for all items at once, until one returns True. Returns the errors."""
+    """Run ``work`` concurrently for all items. If one call returns True, the others are cancelled.
+    Returns the HistoryErrors and OSErrors that the calls have raised."""
     errors: list[HistoryError | OSError] = []
 
     async def run_item(item: T) -> None:
@@ -55,28 +57,32 @@ async def run_for_each(
 
 
 class Transfer:
-    """Tracks, for one operation, which segments each listed place has, and fetches them into the
-    history ``into``."""
+    """Gathers the segments for one operation, such as a restore. It remembers which segments each
+    listed node, bucket or local directory has, and copies the needed ones into the history
+    ``into``."""
 
     def __init__(self, archiver: Archiver, into: History) -> None:
         self._archiver = archiver
         self.into = into
         self._here: set[Segment] = set()
+        """The segments that ``into`` has."""
         self._local: dict[Segment, History] = {}
+        """The segments in other histories on this disk, each with the history that has it."""
         self._remote = defaultdict[Segment, list[_Place]](list)
         self._directories: Sequence[History] = ()
         self._places: list[_Place] = []
-        """The places that have responded to a listing."""
+        """The sources, each with a history's id, whose listings have succeeded."""
         self._failures: dict[tuple[_Place, Segment], HistoryError] = {}
         self._relists = 0
         self._downloads = trio.CapacityLimiter(_DOWNLOADS)
         self.errors: list[HistoryError | OSError] = []
-        """Why a place was not listed, or a segment not received."""
+        """The errors of the listings and downloads that have failed so far."""
         self.lost = False
-        """Whether a segment that was listed could not be fetched."""
+        """Whether any segment that a source has listed could not be fetched afterwards."""
 
     async def list_local(self, *histories: History) -> None:
-        """Take note of what is in ``into``, and in these other directories of this node."""
+        """List the segments in ``into`` and in these other histories on this node's disk, and
+        remember them for later plans."""
 
         def listed() -> list[tuple[History, list[Segment]]]:
             return [(history, history.segments()) for history in (self.into, *histories)]
@@ -84,12 +90,16 @@ class Transfer:
         self._directories = histories
         (_, here), *others = await self._archiver.thread(listed)
         self._here = set(here)
-        self._local = {segment: history for history, found in others for segment in found}
+        self._local = {
+            segment: history for history, history_segments in others for segment in history_segments
+        }
 
     async def list_remote(
         self, places: Sequence[_Place], enough: Callable[[], bool] = lambda: False
     ) -> None:
-        """List these histories of these sources, all at once, until ``enough()``."""
+        """List the segments of each pair of a source and a history id concurrently, and remember
+        them. The remaining listings are cancelled as soon as ``enough()`` is true. Failures are
+        added to ``errors``."""
 
         async def list_place(place: _Place) -> bool:
             listed = set(await place[0].segments(place[1]))
@@ -97,7 +107,8 @@ class Transfer:
             for segment in listed:
                 if (place, segment) not in self._failures:
                     self._remote[segment].append(place)
-            # The failure to fetch a segment is no error if that has been replaced.
+            # Forget the failed download of a segment that this source no longer lists, because it
+            # was replaced or has expired.
             for failed_at, segment in [*self._failures]:
                 if failed_at == place and segment not in listed:
                     self.errors.remove(self._failures.pop((place, segment)))
@@ -118,12 +129,12 @@ class Transfer:
         await self.list_local(*self._directories)
 
     def cutoff(self) -> int:
-        """See :meth:`Archiver.cutoff`."""
+        """Return the oldest time that the retention keeps, in Unix nanoseconds."""
         return self._archiver.cutoff()
 
     def timeline(self, history: str) -> Timeline:
-        """Return what all listed places have. Other places' copies of writes that are on this disk
-        are left out, so that no plan downloads them."""
+        """Return the timeline of all segments that were listed so far, locally or remotely. Remote
+        segments whose writes are also on this disk are left out, so that no plan downloads them."""
         near = Timeline(history, (*self._here, *self._local))
 
         def is_near(segment: Segment) -> bool:
@@ -136,15 +147,18 @@ class Transfer:
         return self.timeline(origin.history).holds(origin)
 
     def explain(self, gap: Gap) -> HistoryError:
-        """Return the error to raise for a gap. A gap is certain only if every place has responded.
-        Otherwise the error is :class:`Unavailable`, or a gap that also names a damaged segment."""
+        """Return the error to raise when the listed segments have a gap. That is ``gap`` itself
+        only if no listing or download has failed. If a segment was damaged, it is a gap that names
+        the damage. After other failures it is :class:`Unavailable`, because the missing segments
+        may exist."""
         for error in self.errors:
             if isinstance(error, Damaged):
                 return Gap(f"{gap}; {error}")
         return Unavailable(f"{gap}; {self.errors[0]}") if self.errors else gap
 
     async def obtain(self, origin: Origin) -> None:
-        """Store all that ``origin`` needs. Raises :class:`HistoryError` and OSError."""
+        """Copy into ``into`` all segments that are needed to rebuild the database at ``origin``.
+        Raises :class:`HistoryError` and OSError."""
         while True:
             try:
                 missing = self._missing(origin)
@@ -154,6 +168,8 @@ class Transfer:
                 return
 
     def _missing(self, origin: Origin) -> list[Segment]:
+        """Plan how to rebuild ``origin``, preferring segments on this disk, and return those
+        segments of the plan that ``into`` lacks. Raises :class:`Gap`."""
         near = {*self._here, *self._local}
         # Prefer a plan with a local checkpoint, because a few more writes are less to copy than the
         # checkpoints of another member.
@@ -167,8 +183,9 @@ class Transfer:
         return [segment for segment in plan.segments if segment not in self._here]
 
     async def store(self, wanted: Iterable[Segment]) -> bool:
-        """Fetch these segments into ``into``. Returns False if one of them could not be fetched,
-        and then forgets that one. Raises OSError if this node's disk fails."""
+        """Copy these segments into ``into``, and return whether all have arrived. If not, the
+        sources are listed again, and later plans avoid the copies that have failed. Raises OSError
+        if this node's disk fails."""
         wanted = [segment for segment in wanted if segment not in self._here]
 
         def adopt() -> None:
@@ -210,8 +227,9 @@ class Transfer:
                 return
 
     async def read(self, segment: Segment, reader: Callable[[History], T]) -> T | None:
-        """Run ``reader`` in a thread on a directory that has this segment, and return its result.
-        Returns None, and forgets the segment, if no intact copy can be fetched."""
+        """Fetch ``segment`` unless it is on this disk, call ``reader`` in a thread with the local
+        history that has it, and return the result. Returns None if the segment is missing or
+        damaged. The sources are then listed again, and the caller should plan again."""
         local = self._local.get(segment)
         if local is None and not await self.store([segment]):
             return None

@@ -22,16 +22,19 @@ from runtime.node.history.errors import Gap, HistoryError
 from runtime.node.history.segment import Segment, pack_entries
 
 _SEGMENT_BYTES: Final = 1 << 20
-"""A segment ends once its writes have this size, because it is built in memory."""
+"""A segment that is made from the log ends once its writes have this many bytes, because it is
+built in memory."""
 _MOST_SEGMENTS: Final = 16
-"""A log with more unarchived writes than this is archived, since each listing reads all of them."""
+"""If a log's unarchived writes fill more than this many segments, they are archived instead of
+being listed, because every listing would have to read all of them."""
 _ARCHIVE_S: Final = 3.0
-"""How long a listing waits for the archiver."""
+"""The seconds for which a listing waits for the archiver to catch up with the log."""
 
 
 class Unarchived:
-    """A :class:`runtime.node.history.peers.Source`. ``state`` is only read, and the nursery
-    ``tasks`` outlives the callers."""
+    """Presents the committed writes that are only in this node's Raft logs as segments, through the
+    interface :class:`runtime.node.history.peers.Source`. ``state`` is only read, and the nursery
+    ``tasks`` must outlive all callers."""
 
     def __init__(self, state: NodeState, archiver: Archiver, tasks: trio.Nursery) -> None:
         self._state = state
@@ -39,9 +42,10 @@ class Unarchived:
         self._tasks = tasks
 
     async def segments(self, history: str) -> list[Segment]:
-        """Return the segments that continue this node's history. List the directory afterwards, so
-        that nothing is missed that is archived in between. If the archiver is behind a snapshot,
-        or the history is incomplete, the archiver catches up instead."""
+        """Return segments that describe the committed log entries after the end of this node's
+        history. They have no files. The caller should list the history's directory afterwards, so
+        that it misses nothing that is archived in between. If the log cannot simply continue the
+        history, this has the log archived instead, and returns an empty list."""
         if (replica := self._state.replicas.get(history)) is None:
             return []
         archiver = self._archiver
@@ -51,8 +55,9 @@ class Unarchived:
                 through = await archiver.applied(files)
                 listed = await archiver.thread(self._list, files, generation, through)
                 if listed is None:
-                    # A new database has no link yet, and so counts as incomplete. Other reads skip
-                    # this, because it waits while the archiver copies the log.
+                    # The history of a new database has no link yet, and so counts as incomplete.
+                    # Create the link only in this case, because that call waits while the archiver
+                    # copies the log.
                     await archiver.link(history)
                     listed = await archiver.thread(self._list, files, generation, through)
                 if listed is not None:
@@ -63,6 +68,8 @@ class Unarchived:
         return []
 
     def _list(self, files: ReplicaFiles, generation: int, through: int) -> list[Segment] | None:
+        """Divide the unarchived log entries up to ``through`` into segments. Returns None if the
+        history is incomplete or behind the snapshot, or if there would be too many segments."""
         history = files.incarnation
         timeline = self._archiver.history(history).timeline()
         after = timeline.archived(generation)
@@ -94,8 +101,9 @@ class Unarchived:
         done.set()
 
     async def contents(self, history: str, segment: Segment) -> bytes:
-        """Return the bytes of a listed segment. Raises OSError, and :class:`Gap` if a snapshot has
-        overtaken it. A new listing then has its writes."""
+        """Build the file contents of a segment that :meth:`segments` has returned, from the Raft
+        log. Raises OSError, and :class:`Gap` if a Raft snapshot has since included its entries. A
+        new listing then has those writes."""
         archiver = self._archiver
         generation = segment.generation
         after = segment.after

@@ -3,15 +3,15 @@
 :mod:`runtime.common.operations.migrations` declares the operations behind ``torpor migrate``, and
 ``feature`` adds the services to a node. Start with ``commands``, which has the handlers.
 
-- ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes
-  what each command makes of a set.
+- ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes how
+  each command changes a set.
 - :mod:`runtime.common.tasks.migrations` declares a rehearsal, which :mod:`runtime.node.scans` runs
   on many databases.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
 
 :mod:`runtime.sandbox.migrations` is the confined code that reads, applies and rehearses them.
 
-The check of a database's schema is on the path of every statement, and so is in lower folders. A
+The check of a database's schema is on the path of every statement, so it is not in this folder. A
 gateway names the schema that a statement needs (:mod:`runtime.gateway.routing.schema_gate`, with
 :mod:`runtime.common.sql.sets` and :mod:`runtime.common.sql.plans`), and the sandbox compares that
 with the database's record (:mod:`runtime.sandbox.session.migration_record`).

@@ -1,6 +1,8 @@
 """The operations behind ``torpor migrate``. Any node runs them.
 
-They rehearse, and change the stored set. :mod:`runtime.node.migrations.rollouts` does the rest.
+They *rehearse* migrations, which means to run them on each database and discard the changes, and
+they change the stored migration set. :mod:`runtime.node.migrations.rollouts` then migrates the
+databases.
 
 See ``specs/design/migrations.md``.
 """
@@ -33,7 +35,7 @@ from runtime.node.scans.scanner import COMMITTING, SandboxEnded, Scanner
 from runtime.node.services.service import Service, handles
 
 LISTED: Final = 100
-"""A result names at most so many databases in each of its lists."""
+"""The maximum number of databases in each list of a response, such as the list of failures."""
 _NAMED: Final = 10
 """An error message names at most this many databases."""
 _WAVES: Final = {
@@ -45,8 +47,8 @@ _WAVES: Final = {
 
 
 class Migrations(Service):
-    """The handlers of ``torpor migrate``. ``state`` is only read, and ``timeout_s`` is how long
-    SQLite may take for the migration of one database."""
+    """The handlers of ``torpor migrate``. ``state`` is the engine's state, which they only read.
+    ``timeout_s`` is how long SQLite may take for the migration of one database."""
 
     def __init__(
         self, state: NodeState, store: SetStore, scanner: Scanner[Task, Finding], timeout_s: float
@@ -57,23 +59,31 @@ class Migrations(Service):
         self._scanner = scanner
 
     @handles(operations.CHECK)
-    async def check(self, given: operations.CheckMigrations) -> Rehearsal:
-        folder = await self._parsed(given)
-        pushed = await self._pushing(given, folder)
-        rehearsal, _ = await self._rehearse(given, pushed(self._stored(given)).plan, folder)
+    async def check(self, arguments: operations.CheckMigrations) -> Rehearsal:
+        folder = await self._parse_folder(arguments)
+        pushed = await self._prepare_push(arguments, folder)
+        rehearsal, _ = await self._rehearse(arguments, pushed(self._stored(arguments)).plan, folder)
         return rehearsal
 
     @handles(operations.PUSH)
-    async def push(self, given: operations.PushMigrations) -> operations.Pushed:
-        """Rehearse a folder's migrations, and store them in their set. A deployment pushes its
-        folder every time, so the rehearsal is skipped if nothing is new and no rollout is under
-        way."""
-        folder = await self._parsed(given)
-        pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
-        new = pushed(stored := self._stored(given))
+    async def push(self, arguments: operations.PushMigrations) -> operations.Pushed:
+        """Try a folder's migrations on all databases without changing them (a rehearsal), and store
+        them in their set, which starts the rollout. A deployment pushes its folder every time, so
+        the rehearsal is skipped if nothing is new and no rollout is under way."""
+        folder = await self._parse_folder(arguments)
+        pushed = partial(
+            await self._prepare_push(arguments, folder),
+            eager=arguments.eager,
+            force=arguments.force,
+        )
+        new = pushed(stored := self._stored(arguments))
         rehearsal = None
         old = next(
-            (migration_set.plan for migration_set in stored if migration_set.match == given.match),
+            (
+                migration_set.plan
+                for migration_set in stored
+                if migration_set.match == arguments.match
+            ),
             Plan(),
         )
         is_same = (old.digest(old.last), old.baseline) == (
@@ -82,26 +92,27 @@ class Migrations(Service):
         )
         slow: dict[str, int] = {}
         if new.state == "rolling" or not is_same:
-            rehearsal, slow = await self._rehearse(given, new.plan, folder)
-            if rehearsal.new_database or (rehearsal.failed and not given.force):
-                raise Rejected(_why_not(rehearsal), "migration-failed")
+            rehearsal, slow = await self._rehearse(arguments, new.plan, folder)
+            if rehearsal.new_database or (rehearsal.failed and not arguments.force):
+                raise Rejected(_rehearsal_error(rehearsal), "migration-failed")
         stored = await self._store.change(
-            given.app, lambda now: changes.put(now, changes.with_slow(pushed(now), slow))
+            arguments.app,
+            lambda current: changes.put(current, changes.with_slow(pushed(current), slow)),
         )
-        migration_set = changes.find(stored, given.match)
-        what = "was pushed before" if is_same else "is stored"
-        what = "is being rolled out" if migration_set.state == "rolling" else what
+        migration_set = changes.find(stored, arguments.match)
+        status = "was pushed before" if is_same else "is stored"
+        status = "is being rolled out" if migration_set.state == "rolling" else status
         detail = (
             f"schema {migration_set.plan.last} ({migration_set.plan.names[-1]}) "
-            f"of {_label(given)} {what}"
+            f"of {_label(arguments)} {status}"
         )
         return operations.Pushed(detail, migration_set.plan.last, rehearsal)
 
-    async def _parsed(self, given: operations.CheckMigrations) -> list[Migration]:
-        _check(given)
+    async def _parse_folder(self, arguments: operations.CheckMigrations) -> list[Migration]:
+        _validate_set(arguments)
         try:
             parsed = await self._scanner.request(
-                given.app, Folder(given.files), self._timeout_s, Parsed, LARGEST
+                arguments.app, Folder(arguments.files), self._timeout_s, Parsed, LARGEST
             )
         except SandboxEnded as error:
             raise Rejected(f"the folder could not be read: {error}", "bad-request") from None
@@ -113,36 +124,43 @@ class Migrations(Service):
             raise Rejected(parsed.error, "bad-request")
         return parsed.migrations
 
-    def _stored(self, given: OfApp) -> Sets:
-        return self._store.of_app.get(given.app, ())
+    def _stored(self, arguments: OfApp) -> Sets:
+        return self._store.of_app.get(arguments.app, ())
 
-    async def _pushing(
-        self, given: operations.CheckMigrations, folder: list[Migration]
+    async def _prepare_push(
+        self, arguments: operations.CheckMigrations, folder: list[Migration]
     ) -> Callable[..., MigrationSet]:
-        """Return :func:`changes.pushed` for this request, as a function of the stored sets."""
+        """Return a function that takes the application's stored migration sets, and returns the set
+        as it would be after this push. It is :func:`changes.pushed` with the request's arguments
+        bound."""
         await self._store.load()
-        pushed = partial(changes.pushed, match=given.match, folder=folder, baseline=given.baseline)
-        plan = pushed(self._stored(given)).plan
-        stored = self._stored(given)
-        if not plan.through(given.baseline) or any(
-            migration_set.match == given.match for migration_set in stored
+        pushed = partial(
+            changes.pushed, match=arguments.match, folder=folder, baseline=arguments.baseline
+        )
+        plan = pushed(self._stored(arguments)).plan
+        stored = self._stored(arguments)
+        if not plan.through(arguments.baseline) or any(
+            migration_set.match == arguments.match for migration_set in stored
         ):
             return pushed
-        # After `migrate forget`, only the databases know which migrations a baseline replaces:
-        # those of the one that is furthest. Any that lags behind it then fails in the rehearsal.
-        report = await self._scanner.run(self._databases(given), Task(plan, runs=False))
+        # The baseline may be a squash of older migrations. After `migrate forget`, only the
+        # databases still record those, so take them from the database that has the most. A database
+        # that has fewer then fails in the rehearsal.
+        report = await self._scanner.run(self._databases(arguments), Task(plan, runs=False))
         _, digest = max((finding.unknown for finding in report.databases), default=(0, ""))
-        return partial(pushed, squash=Squash(given.baseline, digest)) if digest else pushed
+        return partial(pushed, squash=Squash(arguments.baseline, digest)) if digest else pushed
 
-    def _databases(self, given: operations.OfSet) -> list[Record]:
+    def _databases(self, arguments: operations.OfSet) -> list[Record]:
         if self._state.syncing:  # A syncing node may not know all databases.
-            raise Rejected("this node is still syncing: try again, or on another", "busy")
-        return databases(self._state, given.app, given.match)
+            raise Rejected("this node is still syncing: try again, or use another node", "busy")
+        return databases(self._state, arguments.app, arguments.match)
 
     async def _rehearse(
-        self, given: operations.OfSet, plan: Plan, folder: list[Migration]
+        self, arguments: operations.OfSet, plan: Plan, folder: list[Migration]
     ) -> tuple[Rehearsal, dict[str, int]]:
-        """Return the result of a rehearsal, and its value for :attr:`MigrationSet.slow`."""
+        """Run the plan's pending migrations on each database of the set, and discard the changes.
+        Returns the summary for the client, and the databases whose migration will be slow, each
+        with the bytes that it will change."""
         order = [migration.name for migration in folder]
         task = Task(
             plan,
@@ -150,8 +168,8 @@ class Migrations(Service):
             seconds=self._timeout_s,
             folder_order=order if order != plan.names else [],
         )
-        report = await self._scanner.run(self._databases(given), task)
-        slowest = max(report.databases, key=lambda found: found.expected_seconds, default=None)
+        report = await self._scanner.run(self._databases(arguments), task)
+        slowest = max(report.databases, key=lambda finding: finding.expected_seconds, default=None)
         failures = [
             DatabaseError(finding.database, finding.error)
             for finding in report.databases
@@ -189,13 +207,14 @@ class Migrations(Service):
         return rehearsal, slow
 
     @handles(operations.CHECK_IMPORT)
-    async def check_import(self, given: operations.CheckImport) -> None:
-        """Rehearse what the next statement would do to this file, once it is the database.
+    async def check_import(self, arguments: operations.CheckImport) -> None:
+        """Reject the import of a file to which the migrations of its database's set cannot be
+        applied. They are tried on the file, and their changes are discarded.
 
-        The set's baseline describes the databases that the set had when it was given. It says
-        nothing about this file, which therefore has to pass without it too."""
-        database = DatabaseName(given.app, given.name)
-        file = Path(given.file)
+        The set's baseline describes only the databases that existed when the baseline was set. It
+        says nothing about this file, so the file also has to pass without the baseline."""
+        database = DatabaseName(arguments.app, arguments.name)
+        file = Path(arguments.file)
         await self._store.load()
         migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if migration_set is None or not migration_set.plan.migrations:
@@ -214,27 +233,30 @@ class Migrations(Service):
                 )
 
     @handles(operations.BASELINE)
-    async def baseline(self, given: operations.SetBaseline) -> Changed:
-        """Set the baseline of one database. If the database exists already, the baseline is first
-        checked against it."""
+    async def baseline(self, arguments: operations.SetBaseline) -> Changed:
+        """Record which migration one database counts as having already (its *baseline*). If the
+        database exists, the later migrations are first tried on it, and the request is rejected if
+        they fail."""
         await self._store.load()
-        label = f"{given.app}/{given.name}"
-        migration_set = sets.set_of(self._stored(given), given.name)
+        label = f"{arguments.app}/{arguments.name}"
+        migration_set = sets.set_of(self._stored(arguments), arguments.name)
         if migration_set is None:
             raise Rejected(f"{label} is in no migration set: push the folder first", "not-found")
-        of_set = operations.OfSet(app=given.app, match=migration_set.match)
-        changed = partial(changes.with_baseline, database=given.name, baseline=given.migration)
+        of_set = operations.OfSet(app=arguments.app, match=migration_set.match)
+        changed = partial(
+            changes.with_baseline, database=arguments.name, baseline=arguments.migration
+        )
         plan = changed(migration_set).plan
         number = next(
             (
                 migration.number
                 for migration in plan.migrations
-                if migration.name == given.migration
+                if migration.name == arguments.migration
             ),
             0,
         )
         records = [
-            record for record in self._databases(of_set) if record.creation.name == given.name
+            record for record in self._databases(of_set) if record.creation.name == arguments.name
         ]
         report = await self._scanner.run(records, Task(plan, runs=True, seconds=self._timeout_s))
         for finding in report.databases:
@@ -245,97 +267,107 @@ class Migrations(Service):
             if finding.number != number:
                 has = f"has schema {finding.number} by its own record, or is empty"
                 return Changed(f"{label} {has}, so the baseline counts only for a later import")
-        return Changed(f"{label} counts as having schema {number} ({given.migration})")
+        return Changed(f"{label} counts as having schema {number} ({arguments.migration})")
 
     async def _change(
-        self, given: operations.OfSet, changed: Callable[[MigrationSet], MigrationSet]
+        self, arguments: operations.OfSet, changed: Callable[[MigrationSet], MigrationSet]
     ) -> MigrationSet:
-        def of_all(now: Sets) -> Sets:
-            return changes.put(now, changed(changes.find(now, given.match)))
+        def of_all(current: Sets) -> Sets:
+            return changes.put(current, changed(changes.find(current, arguments.match)))
 
-        _check(given)
-        return changes.find(await self._store.change(given.app, of_all), given.match)
+        _validate_set(arguments)
+        return changes.find(await self._store.change(arguments.app, of_all), arguments.match)
 
     @handles(operations.PAUSE)
-    async def pause(self, given: operations.OfSet) -> Changed:
-        migration_set = await self._change(given, changes.paused)
+    async def pause(self, arguments: operations.OfSet) -> Changed:
+        migration_set = await self._change(arguments, changes.paused)
         return Changed(
-            f"{_label(given)} is paused: no database goes beyond schema {migration_set.allowed}"
+            f"{_label(arguments)} is paused: no database goes beyond schema {migration_set.allowed}"
         )
 
     @handles(operations.RESUME)
-    async def resume(self, given: operations.ResumeMigrations) -> Changed:
-        migration_set = await self._change(given, partial(changes.resumed, force=given.force))
-        what = "is being rolled out" if migration_set.state == "rolling" else "was not paused"
-        return Changed(f"schema {migration_set.plan.last} of {_label(given)} {what}")
+    async def resume(self, arguments: operations.ResumeMigrations) -> Changed:
+        migration_set = await self._change(
+            arguments, partial(changes.resumed, force=arguments.force)
+        )
+        status = "is being rolled out" if migration_set.state == "rolling" else "was not paused"
+        return Changed(f"schema {migration_set.plan.last} of {_label(arguments)} {status}")
 
     @handles(operations.UNDO)
-    async def undo(self, given: operations.UndoMigrations) -> Changed:
-        migration_set = await self._change(given, partial(changes.withdrawn, force=given.force))
-        return Changed(f"withdrawn from {_label(given)}: {_withdrawn(migration_set)}")
+    async def undo(self, arguments: operations.UndoMigrations) -> Changed:
+        migration_set = await self._change(
+            arguments, partial(changes.withdrawn, force=arguments.force)
+        )
+        return Changed(f"withdrawn from {_label(arguments)}: {_withdrawn(migration_set)}")
 
     @handles(operations.FORGET)
-    async def forget(self, given: operations.OfSet) -> Changed:
-        def without(now: Sets) -> Sets:
-            forgotten = changes.find(now, given.match)
-            return tuple(migration_set for migration_set in now if migration_set is not forgotten)
+    async def forget(self, arguments: operations.OfSet) -> Changed:
+        def without(current: Sets) -> Sets:
+            forgotten = changes.find(current, arguments.match)
+            return tuple(
+                migration_set for migration_set in current if migration_set is not forgotten
+            )
 
-        _check(given)
-        await self._store.change(given.app, without)
-        return Changed(f"{_label(given)} is no longer a set; its databases keep their schemas")
+        _validate_set(arguments)
+        await self._store.change(arguments.app, without)
+        return Changed(f"{_label(arguments)} is no longer a set; its databases keep their schemas")
 
     @handles(operations.FAILED)
-    async def failed(self, given: operations.MigrationFailed) -> Changed:
+    async def failed(self, arguments: operations.MigrationFailed) -> Changed:
         """Record a worker's report of a database that it could not migrate for a client."""
-        record = directory.chosen(self._state, DatabaseName(given.app, given.name).internal)
+        record = directory.chosen(self._state, DatabaseName(arguments.app, arguments.name).internal)
         if record is None:
-            return Changed("its database is gone")
+            return Changed("the database no longer exists")
         contents = changes.contents_of(record)
 
-        def noted(now: Sets) -> Sets:
-            migration_set = sets.set_of(now, given.name)
+        def noted(current: Sets) -> Sets:
+            migration_set = sets.set_of(current, arguments.name)
             if migration_set is None or migration_set.state == "undoing":
-                return now
+                return current
             # Record only a database's first failure. It may fail in ever new ways, and each would
             # be a write that all nodes read.
-            is_listed = given.name in migration_set.failures
+            is_listed = arguments.name in migration_set.failures
             is_full = not is_listed and len(migration_set.failures) >= changes.FAILURES
-            if is_full or migration_set.final.get(given.name) == contents:
-                return now
-            migration_set = changes.failed(migration_set, {given.name: given.fault})
-            return changes.put(now, changes.made_final(migration_set, {given.name: contents}))
+            if is_full or migration_set.final.get(arguments.name) == contents:
+                return current
+            migration_set = changes.failed(migration_set, {arguments.name: arguments.fault})
+            return changes.put(
+                current, changes.made_final(migration_set, {arguments.name: contents})
+            )
 
-        if noted(stored := self._store.of_app.get(given.app, ())) != stored:
-            await self._store.change(given.app, noted)
-        return Changed("it is noted")
+        if noted(stored := self._store.of_app.get(arguments.app, ())) != stored:
+            await self._store.change(arguments.app, noted)
+        return Changed("the failure is recorded")
 
     @handles(operations.STATUS)
-    async def status(self, given: operations.ListMigrations) -> list[operations.MigrationStatus]:
-        """Return the status of each matching set. It first waits for the live nodes to confirm that
-        they have these sets."""
-        found = [
+    async def status(
+        self, arguments: operations.ListMigrations
+    ) -> list[operations.MigrationStatus]:
+        """Return the status of each migration set that matches the arguments. This first waits
+        until the live nodes confirm that they have the current sets, or until that times out."""
+        matching = [
             (app, migration_set)
             for app, of_app in sorted((await self._store.announced()).items())
             for migration_set in of_app
-            if given.app in ("", app) and given.match in ("", migration_set.match)
+            if arguments.app in ("", app) and arguments.match in ("", migration_set.match)
         ]
-        return [await self._status(app, migration_set) for app, migration_set in found]
+        return [await self._status(app, migration_set) for app, migration_set in matching]
 
     async def _status(self, app: str, migration_set: MigrationSet) -> operations.MigrationStatus:
         last = migration_set.plan.last
         task = Task(migration_set.plan, runs=False)
-        found = (
+        findings = (
             await self._scanner.run(databases(self._state, app, migration_set.match), task)
         ).databases
-        numbers = Counter(database.number for database in found if database.number is not None)
+        numbers = Counter(finding.number for finding in findings if finding.number is not None)
         current = 0
         failures = list[DatabaseError]()
-        for database in found:
-            if database.number == last and not database.error and (last or not database.unknown[0]):
+        for finding in findings:
+            if finding.number == last and not finding.error and (last or not finding.unknown[0]):
                 current += 1
-            elif error := _error(migration_set, database):
-                failures.append(DatabaseError(database.database, error))
-        summary = f"{current} of {len(found)} databases have schema {last}"
+            elif error := _error(migration_set, finding):
+                failures.append(DatabaseError(finding.database, error))
+        summary = f"{current} of {len(findings)} databases have schema {last}"
         if last and (differing := numbers[last] - current):
             summary += f", and {differing} more have its migrations but differ from the folder"
         return operations.MigrationStatus(
@@ -347,28 +379,35 @@ class Migrations(Service):
             first=migration_set.plan.migrations[0].number if last else 1,
             previous=migration_set.previous,
             target=migration_set.target,
-            databases=len(found),
+            databases=len(findings),
             current=current,
             schemas=[operations.SchemaCount(*pair) for pair in sorted(numbers.items())],
-            unknown=len(found) - numbers.total(),
+            unknown=len(findings) - numbers.total(),
             failures=failures[:LISTED],
-            detail="; ".join([summary, _doing(migration_set), *_progress(migration_set, found)]),
+            detail="; ".join(
+                [summary, _describe_state(migration_set), *_progress(migration_set, findings)]
+            ),
         )
 
 
-def _error(of_set: MigrationSet, finding: Finding) -> str:
-    """Return what is wrong with a database that lacks the set's schema, or an empty string."""
-    fault = of_set.failures.get(finding.database)
+def _error(migration_set: MigrationSet, finding: Finding) -> str:
+    """Return the error that the status shows for a database that does not have the set's newest
+    schema, or an empty string if it has no error."""
+    fault = migration_set.failures.get(finding.database)
     if fault in undo.REASONS:
         return undo.REASONS[fault]
     if finding.error == COMMITTING:
         return ""
     # During an undo, it is no error to have a withdrawn migration.
-    if finding.error and not (of_set.state == "undoing" and finding.unknown[0]):
+    if finding.error and not (migration_set.state == "undoing" and finding.unknown[0]):
         return finding.error
     if fault is None:
         return ""
-    retry = ", and `torpor migrate resume` tries again" if finding.database in of_set.final else ""
+    retry = (
+        ", and `torpor migrate resume` tries again"
+        if finding.database in migration_set.final
+        else ""
+    )
     if not fault.number:
         return f"it could not be reached ({fault.problem}){retry}"
     return (
@@ -377,14 +416,15 @@ def _error(of_set: MigrationSet, finding: Finding) -> str:
     )
 
 
-def _progress(of_set: MigrationSet, findings: list[Finding]) -> list[str]:
-    """Describe how far a rollout has come with those slow databases that are furthest."""
+def _progress(migration_set: MigrationSet, findings: list[Finding]) -> list[str]:
+    """Return a line of progress for each of the slow databases that the rollout has yet to migrate.
+    Only the :data:`AT_A_TIME` databases that are furthest along are included."""
     pending = [
         finding
         for finding in findings
-        if of_set.state == "rolling"
-        and finding.database in of_set.slow
-        and finding.recorded < of_set.plan.last
+        if migration_set.state == "rolling"
+        and finding.database in migration_set.slow
+        and finding.recorded < migration_set.plan.last
     ]
     pending.sort(key=lambda finding: (finding.error != COMMITTING, -finding.staged_bytes))
     texts: list[str] = []
@@ -392,7 +432,7 @@ def _progress(of_set: MigrationSet, findings: list[Finding]) -> list[str]:
         if finding.error == COMMITTING:
             doing = "is committing"
         elif finding.staged_bytes:
-            total = max(of_set.slow[finding.database], finding.staged_bytes)
+            total = max(migration_set.slow[finding.database], finding.staged_bytes)
             doing = f"has replicated {finding.staged_bytes / 1e6:.0f} of about {total / 1e6:.0f} MB"
         else:
             doing = "is waiting, or running its statements"
@@ -400,36 +440,36 @@ def _progress(of_set: MigrationSet, findings: list[Finding]) -> list[str]:
     return texts
 
 
-def _doing(migration_set: MigrationSet) -> str:
+def _describe_state(migration_set: MigrationSet) -> str:
     if migration_set.state == "rolling":
         return _WAVES[migration_set.wave]
     if migration_set.state == "paused":
         return f"it is paused, and no further database goes beyond schema {migration_set.allowed}"
     if migration_set.state == "done":
-        return "any other is migrated before its next statement, unless it has failed"
+        return "any other database is migrated before its next statement, unless it has failed"
     restored = "are being restored" if migration_set.state == "undoing" else "were to be restored"
-    return f"those that had {_withdrawn(migration_set)} {restored}"
+    return f"the databases that had {_withdrawn(migration_set)} {restored}"
 
 
 def _withdrawn(migration_set: MigrationSet) -> str:
     return ", ".join(migration.name for migration in migration_set.withdrawn)
 
 
-def _label(given: operations.OfSet) -> str:
-    return f"{given.app}/{given.match}"
+def _label(arguments: operations.OfSet) -> str:
+    return f"{arguments.app}/{arguments.match}"
 
 
-def _check(given: operations.OfSet) -> None:
+def _validate_set(arguments: operations.OfSet) -> None:
     try:
-        DatabaseName(given.app, "any")
-        check_pattern(given.match)
+        DatabaseName(arguments.app, "any")
+        check_pattern(arguments.match)
     except InvalidName as error:
         raise Rejected(str(error), "invalid-name") from None
-    if given.app == SYSTEM_APP:
+    if arguments.app == SYSTEM_APP:
         raise Rejected(f"the databases of {SYSTEM_APP} are Torpor's own", "forbidden")
 
 
-def _why_not(rehearsal: Rehearsal) -> str:
+def _rehearsal_error(rehearsal: Rehearsal) -> str:
     if rehearsal.new_database:
         return f"nothing was pushed: it fails on a new database: {rehearsal.new_database}"
     lines = [f"{failure.database}: {failure.error}" for failure in rehearsal.failures[:_NAMED]]

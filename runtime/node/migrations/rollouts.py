@@ -1,8 +1,8 @@
 """Executes rollouts and undos, on the coordinator of the cluster.
 
 All progress is in the stored set and in the databases themselves, so another node continues where a
-dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
-set advances by compare-and-swap.
+dead one has stopped. If two nodes run the same rollout, they only waste time: a migration is
+applied once, and a set advances by compare-and-swap.
 
 See ``specs/design/migrations.md#rollouts``.
 """
@@ -45,13 +45,16 @@ from runtime.node.services.service import Service
 from runtime.node.workers.workers import GatewayHost
 
 AT_A_TIME: Final = 4
-"""How many databases of one set are migrated at a time. Clients' wakes compete with these."""
+"""How many databases of one set are migrated at a time. The number is small, because waking them
+competes with the wakes that clients need."""
 UNAVAILABLE_S: Final = 120.0
-"""A database that cannot be reached for this long is listed and left behind, and its next statement
-migrates it. No client can wait that long for a slow database, so that one counts as failed."""
+"""For how long a rollout retries a database that it cannot reach. Then it lists the database and
+goes on, and the database's next statement migrates it. If its migration is too slow for a client to
+wait for, the database counts as failed instead."""
 _POLL_S: Final = 0.25
 _RETRY_S: Final = 1.0
-_FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
+_EARLY_WAVES: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
+"""Which of a set's databases each of the first two waves migrates."""
 
 log = structlog.stdlib.get_logger("migrations")
 
@@ -68,8 +71,8 @@ def databases(state: NodeState, app: str, match: str) -> list[Record]:
 
 
 def _stage(migration_set: MigrationSet) -> object:
-    """Return a value that identifies the set's current stage. While it stays the same, the work
-    that was begun for the set is still wanted."""
+    """Return a value that changes whenever the set moves to another state, wave or plan. A running
+    wave or undo goes on only while this value stays the same."""
     return (
         migration_set.match,
         migration_set.state,
@@ -99,18 +102,19 @@ class Rollouts(Service):
         self._running: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
-        """Start the next step of each set that this node coordinates, until cancelled."""
+        """Poll the migration sets until cancelled. While this node is the cluster's coordinator,
+        start the next wave of each rollout, and the restores of each undo."""
         async with trio.open_nursery() as nursery:
             while True:
                 await timeouts.sleep_until_poll(_POLL_S)
-                for app, migration_set in self._ours("rolling", "undoing"):
+                for app, migration_set in self._coordinated_sets("rolling", "undoing"):
                     if (app, migration_set.match) not in self._running:
                         self._running.add((app, migration_set.match))
                         nursery.start_soon(self._step, app, migration_set)
 
     def problems(self) -> list[Finding]:
         findings: list[Finding] = []
-        for app, migration_set in self._ours("paused", "done"):
+        for app, migration_set in self._coordinated_sets("paused", "done"):
             if migration_set.state == "paused":
                 problem = "is paused"
             elif failed := self._still_failed(app, migration_set):
@@ -123,7 +127,8 @@ class Rollouts(Service):
         return findings
 
     def _still_failed(self, app: str, migration_set: MigrationSet) -> int:
-        """Count the databases that keep an old schema until somebody resumes the rollout."""
+        """Count the databases whose migration has failed and is not retried until an operator
+        resumes the rollout. Databases that were since dropped or restored do not count."""
         count = 0
         for name, contents in migration_set.final.items():
             record = directory.chosen(self._state, DatabaseName(app, name).internal)
@@ -131,23 +136,26 @@ class Rollouts(Service):
                 count += 1
         return count
 
-    def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
+    def _coordinated_sets(self, *states: str) -> list[tuple[str, MigrationSet]]:
+        """Return the sets that are in one of these states, each with its application. The list is
+        empty unless this node is the cluster's coordinator."""
         every = self._store.of_app.items()
-        found = [
+        matching = [
             (app, migration_set)
             for app, sets in every
             for migration_set in sets
             if migration_set.state in states
         ]
-        return found if found and self._node.coordinates() else []
+        return matching if matching and self._node.coordinates() else []
 
     async def _step(self, app: str, migration_set: MigrationSet) -> None:
         """Run one wave, or the restores of an undo. After an error, :meth:`run` starts the step
         again."""
 
         def wanted() -> bool:
-            """Return whether this step is still wanted. Once it is not, databases are skipped, so
-            the answer must stay False or the step could count as done."""
+            """Return whether the set is still at this wave, and this node still coordinates. After
+            one False the result must stay False. Databases were skipped in between, so the wave
+            must not be recorded as done."""
             nonlocal given_up
             stages = map(_stage, self._store.of_app.get(app, ()))
             given_up = (
@@ -158,7 +166,10 @@ class Rollouts(Service):
         async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
             def of_all(sets: Sets) -> Sets:
                 return tuple(
-                    changed(now) if _stage(now) == _stage(migration_set) else now for now in sets
+                    changed(current_set)
+                    if _stage(current_set) == _stage(migration_set)
+                    else current_set
+                    for current_set in sets
                 )
 
             await self._store.change(app, of_all)
@@ -167,7 +178,7 @@ class Rollouts(Service):
             for record in records:
                 name = record.creation.name
                 try:
-                    error = await self._until_done(partial(do, migration_set, record), wanted)
+                    error = await self._until_done(partial(process, migration_set, record), wanted)
                 except Rejected as rejected:
                     error = Fault(rejected.problem)
                     if not migration_set.needs_rollout(name):
@@ -181,7 +192,7 @@ class Rollouts(Service):
                     if changes.failed(migration_set, errors).state == "paused":
                         nursery.cancel_scope.cancel()
 
-        do = self._restore if migration_set.state == "undoing" else self._migrate
+        process = self._restore if migration_set.state == "undoing" else self._migrate
         errors: dict[str, Fault] = {}
         unreached: dict[str, Fault] = {}
         final: dict[str, tuple[str, int]] = {}
@@ -195,7 +206,11 @@ class Rollouts(Service):
             if wanted():
                 await change(
                     partial(
-                        _after, began=migration_set, errors=errors, unreached=unreached, final=final
+                        _after_wave,
+                        began=migration_set,
+                        errors=errors,
+                        unreached=unreached,
+                        final=final,
                     )
                 )
                 log.info(
@@ -218,11 +233,12 @@ class Rollouts(Service):
             self._running.remove((app, migration_set.match))
 
     async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
-        """Return the databases of this stage. Those that are awake come first."""
+        """Return the databases that the set's current wave has to migrate, or that its undo has to
+        restore. Those that are awake come first."""
         records = databases(self._state, app, migration_set.match)
         records.sort(key=lambda record: record.phase != "active")
-        if migration_set.wave in _FIRST:
-            return records[_FIRST[migration_set.wave]]
+        if migration_set.wave in _EARLY_WAVES:
+            return records[_EARLY_WAVES[migration_set.wave]]
         if migration_set.wave == "awake":
             awake = [record for record in records if record.phase == "active"]
             slow_or_failed = [
@@ -234,9 +250,10 @@ class Rollouts(Service):
         return await self._not_done(migration_set, records)
 
     async def _not_done(self, migration_set: MigrationSet, records: list[Record]) -> list[Record]:
-        """Return those of these databases that still have to be migrated, or restored by an undo.
-        This wakes none."""
-        found = await self._scanner.run(records, _survey(migration_set))
+        """Return the ``records`` of the databases that still have to be migrated, or restored by an
+        undo. Their schemas are read by a scan, which does not wake cleanly hibernating
+        databases."""
+        report = await self._scanner.run(records, _survey(migration_set))
         reached = (
             range(migration_set.previous + 1)
             if migration_set.state == "undoing"
@@ -244,21 +261,21 @@ class Rollouts(Service):
         )
         done = {
             database.database
-            for database in found.databases
+            for database in report.databases
             if database.number is not None and database.recorded in reached
         }
         return [record for record in records if record.creation.name not in done]
 
     async def _until_done(
-        self, do: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
+        self, attempt: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
     ) -> Fault | None:
-        """Call ``do`` and return its result, retrying after errors that may pass. Raises
-        :class:`Rejected` if they last for :data:`UNAVAILABLE_S`. Returns None if the database is
-        gone or the work is no longer wanted."""
+        """Call ``attempt`` and return its result. Retry while it raises :class:`Rejected`, and
+        raise that error if it lasts for :data:`UNAVAILABLE_S`. Returns None if the database was
+        dropped, or once ``wanted`` returns False."""
         until = math.inf
         while wanted():
             try:
-                return await do()
+                return await attempt()
             except Rejected as rejected:
                 if rejected.problem == "no-such-database":
                     break
@@ -270,8 +287,9 @@ class Rollouts(Service):
         return None
 
     async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
-        """Migrate one database, and return its fault if that fails. A database that wakes for this
-        hibernates again at once, unless a client comes."""
+        """Migrate one database. Returns the reason if a migration fails, and otherwise None. A
+        database that was woken for this hibernates again at once, unless a client uses it. Raises
+        :class:`Rejected` for transient errors."""
         app = record.creation.app
         name = record.creation.name
         last = migration_set.plan.last
@@ -286,21 +304,21 @@ class Rollouts(Service):
         if woken:
             await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
         if result.number < last and result.fault is None:
-            raise Rejected("its leader's node does not know the migration yet", "unavailable")
+            raise Rejected("the leader's node does not know the migration yet", "unavailable")
         return result.fault
 
     async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """Restore one database to its state before the withdrawn migrations. Its schema is read
         again first, because another node may have restored it meanwhile."""
         record = self._state.records.get(record.incarnation, record)
-        found = next(
+        finding = next(
             iter((await self._scanner.run([record], _survey(migration_set))).databases), None
         )
-        if found is None:  # The database was dropped.
+        if finding is None:  # The database was dropped.
             return None
-        if found.number is None:
-            raise Rejected(found.error, "unavailable")
-        if found.recorded <= migration_set.previous:
+        if finding.number is None:
+            raise Rejected(finding.error, "unavailable")
+        if finding.recorded <= migration_set.previous:
             return None
         return await undo.restore_before(
             self._node,
@@ -322,14 +340,19 @@ def _survey(migration_set: MigrationSet) -> Task:
     )
 
 
-def _after(
+def _after_wave(
     migration_set: MigrationSet,
     began: MigrationSet,
     errors: dict[str, Fault],
     unreached: dict[str, Fault],
     final: dict[str, tuple[str, int]],
 ) -> MigrationSet:
-    """Return the set after a wave, which has begun with the set ``began``."""
+    """Return ``migration_set`` with the results of a finished wave recorded, and advanced to its
+    next wave unless the failures pause it.
+
+    ``began`` is the set as it was when the wave began. ``errors`` has the databases that have
+    failed, and ``final`` those of them that only a rollout may try again. ``unreached`` has the
+    databases that could not be reached, which pause nothing."""
     migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
     migration_set = changes.made_final(migration_set, final)
     if migration_set.state == "paused":

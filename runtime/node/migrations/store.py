@@ -38,7 +38,8 @@ from runtime.node.workers.workers import GatewayHost
 DATABASE: Final = DatabaseName(SYSTEM_APP, "migrations")
 GOSSIP_S: Final = 2.0
 ANNOUNCE_S: Final = 10.0
-"""How long a change waits for a node that counts as live, but does not confirm it."""
+"""How long a change of the migration sets waits for all live nodes to confirm that they have it.
+After that, the change returns without the missing confirmations."""
 _POLL_S: Final = 0.1
 _SQL_S: Final = 20.0
 _TABLE: Final = (
@@ -53,8 +54,8 @@ Sets = tuple[MigrationSet, ...]
 
 
 class SetStore(Service):
-    """Reads and changes the stored migration sets. ``of_app`` is this node's copy of the sets,
-    which its workers have too."""
+    """Reads and changes the stored migration sets. ``of_app`` is this node's copy of them, by
+    application. The node sends each change of that copy to its workers."""
 
     def __init__(self, node: LocalNode, gateway: GatewayHost) -> None:
         self._node = node
@@ -63,16 +64,18 @@ class SetStore(Service):
         self.of_app: dict[str, Sets] = {}
         self._revisions: dict[str, str] = {}
         self._source: str | None = None
-        """The incarnation of the sets' database that was read last, or an empty string if there was
-        none. None means that the database has to be read."""
+        """The incarnation of the database from which the migration sets were last read, or an empty
+        string if that database did not exist. None means that the sets have to be read again."""
         self._confirmed: set[str] = set()
-        """The nodes that are known to have this node's copy."""
+        """The nodes that have confirmed that their copy of the migration sets is at least as new as
+        this node's."""
         self._error = ""
         self._lock = trio.Lock()
         self._compare = PeerQuery(node.network, node.peer, "migration sets", bool, self._on_digest)
 
     async def run(self) -> None:
-        """Keep this node's copy current and gossip its digest, until cancelled."""
+        """Load the migration sets whenever that is needed, and send their digest to a random live
+        node every :data:`GOSSIP_S`. This runs until cancelled."""
         gossip_at = 0.0
         while True:
             if self._state.store and self._source != self._incarnation():
@@ -97,8 +100,9 @@ class SetStore(Service):
         return hashlib.sha256(msgspec.json.encode(sorted(self._revisions.items()))).hexdigest()
 
     async def _on_digest(self, digest: str) -> bool:
-        """Handle another node's digest, and reload the sets if it differs. Returns whether this
-        node's workers now have sets that are at least as new."""
+        """Handle another node's digest of the migration sets, and reload the sets if it differs
+        from this node's. Returns whether this node's workers now have sets that are at least as new
+        as the sender's."""
         try:
             if digest != self._digest():
                 await self.load()
@@ -108,16 +112,19 @@ class SetStore(Service):
         return bool(self._source)
 
     async def load(self) -> None:
-        """Read what has changed. This wakes the database only if its sealed replica cannot be used.
-        Raises :class:`Rejected`."""
+        """Update this node's copy of the migration sets from the database that stores them. That
+        database is woken only if it cannot be read while it hibernates. Raises
+        :class:`Rejected`."""
         async with self._lock:
             source = self._incarnation()
             try:
-                found = dict(await self._rows("SELECT app, revision FROM sets") if source else [])
-                for app in found.keys() | self._revisions.keys():
-                    if found.get(app) != self._revisions.get(app):
+                revisions = dict(
+                    await self._rows("SELECT app, revision FROM sets") if source else []
+                )
+                for app in revisions.keys() | self._revisions.keys():
+                    if revisions.get(app) != self._revisions.get(app):
                         sql = "SELECT revision, sets FROM sets WHERE app = ?"
-                        rows = await self._rows(sql, app) if app in found else []
+                        rows = await self._rows(sql, app) if app in revisions else []
                         self._adopt(app, *(rows[0] if rows else ("", "[]")))
             except (ApiError, msgspec.MsgspecError, TypeError) as error:
                 # The rows may be malformed, because an operator can edit the table.
@@ -139,9 +146,9 @@ class SetStore(Service):
         self._gateway.publish(MigrationSets(app, text.encode()))
 
     async def _rows(self, sql: str, *args: str) -> list[Any]:
-        how = {"format": "rows", "consistency": "strong", "wake": False}
+        options = {"format": "rows", "consistency": "strong", "wake": False}
         try:
-            return (await self._send("query", sql=sql, args=args, **how))["rows"]
+            return (await self._send("query", sql=sql, args=args, **options))["rows"]
         except ApiError as problem:
             # If the table does not exist yet, the database's first write is still under way.
             if "no such table" not in problem.detail:
@@ -155,7 +162,8 @@ class SetStore(Service):
         )
 
     async def change(self, app: str, changed: Callable[[Sets], Sets]) -> Sets:
-        """Replace an application's sets by ``changed`` of them, and wait until the live nodes know.
+        """Replace an application's migration sets by ``changed(sets)``, and wait until the live
+        nodes have the new ones.
 
         ``changed`` is called again if another change comes first. Returns its last result.
 
@@ -177,7 +185,7 @@ class SetStore(Service):
             except (ApiError, Rejected) as error:
                 self._source = None
                 cause = error.detail if isinstance(error, ApiError) else error
-                detail = f"it may not be stored, so repeat this: {cause}"
+                detail = f"the change may not be stored, so repeat the command: {cause}"
                 raise Rejected(detail, "members-unheard") from None
             if done["results"][-1]["rows_affected"]:
                 break
@@ -185,8 +193,9 @@ class SetStore(Service):
         return new
 
     async def announced(self) -> dict[str, Sets]:
-        """Return this node's copy, once the workers of all live nodes have it or a newer one, or
-        after :data:`ANNOUNCE_S`. Raises :class:`Rejected`."""
+        """Return this node's copy of the migration sets, by application. First wait until the
+        workers of all live nodes have that copy or a newer one, but at most :data:`ANNOUNCE_S`.
+        Raises :class:`Rejected`."""
         if self._source != self._incarnation():
             await self.load()
         of_app = dict(self.of_app)

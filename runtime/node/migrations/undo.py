@@ -1,4 +1,5 @@
-"""Restores one database to the position before a migration, which its history has by name."""
+"""Undoes migrations in one database: finds the first of them by name in the database's history, and
+restores the database to the position before it."""
 
 from __future__ import annotations
 
@@ -14,8 +15,8 @@ from runtime.node.history.service import Histories
 from runtime.node.services.local_node import LocalNode
 
 _TRIES: Final = 3
-"""A restore is tried several times, because a log can also grow without a write, for example by an
-election."""
+"""How often a restore is attempted. An attempt is rejected if the Raft log has grown since the
+history was searched, which also happens without a write, for example in an election."""
 _NOT_IN_HISTORY: Final = Fault("older-than-history")
 _WRITTEN: Final = Fault("written-since")
 REASONS: Final = {
@@ -25,7 +26,8 @@ REASONS: Final = {
     ),
     _WRITTEN: "it has writes after the migration, which only `undo --force` discards",
 }
-"""Why a database is not restored, as a status explains it."""
+"""The text that ``torpor migrate status`` shows for each reason why an undo has not restored a
+database."""
 
 
 async def restore_before(
@@ -36,29 +38,30 @@ async def restore_before(
     *,
     force: bool,
 ) -> Fault | None:
-    """Take back these migrations, which are the last ones of a set.
+    """Restore a database to its state before ``migrations``, which are the last ones of its set.
 
     Without ``force`` no other write is lost: the engine restores only if the log still ends where
     it did when the history was searched.
 
-    Returns:
-        Why the database is not restored, or None.
+    Returns: None if the database was restored, and otherwise the reason why it was not.
 
     Raises:
-        Rejected: The cause may pass.
+        Rejected: The restore has failed for a cause that may be transient.
     """
-    texts = [*map(title, migrations)]
+    titles = [*map(title, migrations)]
     for _ in range(_TRIES):
         try:
             end = await histories.resolve(incarnation)
-            found, written = await _search(histories, incarnation, texts)
-            if found is None:
+            position, has_later_writes = await _search(histories, incarnation, titles)
+            if position is None:
                 return _NOT_IN_HISTORY
-            if written and not force:
+            if has_later_writes and not force:
                 return _WRITTEN
-            origin = Origin(incarnation, await histories.resolve(incarnation, before=found))
+            origin = Origin(incarnation, await histories.resolve(incarnation, before=position))
         except (HistoryError, OSError) as error:
-            raise Rejected(f"its history cannot be used: {error}", "unavailable") from None
+            raise Rejected(
+                f"the database's history cannot be used: {error}", "unavailable"
+            ) from None
         unless_after = None if force else end
         receipt = await restore(node, incarnation, origin, unless_after=unless_after)
         if force or receipt.undo <= end:
@@ -67,19 +70,22 @@ async def restore_before(
 
 
 async def _search(
-    histories: Histories, incarnation: str, texts: list[str]
+    histories: Histories, incarnation: str, titles: list[str]
 ) -> tuple[Position | None, bool]:
-    """Search the history for the first of these migrations. Returns the position of its newest
-    entry, or None, and whether any write other than these migrations may follow that entry."""
-    written = False
+    """Search the history backwards for the migration with the title ``titles[0]``. Returns the
+    position at which it was last applied, or None if it is not there. The second value says whether
+    any write other than the migrations in ``titles`` may have come later."""
+    has_later_writes = False
     cursor = None
     while True:
-        grep = texts[0] if written else ""
+        grep = titles[0] if has_later_writes else ""
         page = await histories.entries(incarnation, grep=grep, before=cursor)
-        written = written or bool(page.gaps)
+        has_later_writes = has_later_writes or bool(page.gaps)
         for entry in page.entries:
-            if entry.statements == (texts[0],):
-                return entry.position, written
-            written = written or not entry.statements or not {*entry.statements} <= {*texts}
+            if entry.statements == (titles[0],):
+                return entry.position, has_later_writes
+            has_later_writes = (
+                has_later_writes or not entry.statements or not {*entry.statements} <= {*titles}
+            )
         if (cursor := page.cursor) is None:
-            return None, written
+            return None, has_later_writes

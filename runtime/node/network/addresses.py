@@ -22,8 +22,8 @@ _FORM: Final = re.compile(
 )
 _DNS_FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 _PRIMARY: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
-"""Documentation addresses (RFC 5737, RFC 3849). Connecting a datagram socket sends nothing: it only
-selects a route."""
+"""Remote addresses that are used only to find this machine's default route. They are reserved for
+documentation (RFC 5737, RFC 3849), and connecting a datagram socket to one sends nothing."""
 
 
 class CannotListen(Exception):
@@ -32,7 +32,7 @@ class CannotListen(Exception):
 
 
 class PeerAddress(NamedTuple):
-    """``/<family>/<host>/tcp/<port>[/p2p/<peer>]``, in parts."""
+    """A parsed libp2p address (multiaddr): ``/<family>/<host>/tcp/<port>[/p2p/<peer>]``."""
 
     family: str
     host: str
@@ -46,8 +46,8 @@ class PeerAddress(NamedTuple):
 
 
 def parse(text: str) -> PeerAddress | None:
-    """The parts of a multiaddr over TCP. None for anything else, since addresses also come from the
-    network."""
+    """Parse a multiaddr over TCP. Any other text returns None instead of raising, because addresses
+    also come from other nodes."""
     match = _FORM.fullmatch(text) if len(text) <= bounds.ADDRESS_LENGTH else None
     if match is None or int(match[3]) > 65535:
         return None
@@ -65,7 +65,7 @@ def parse(text: str) -> PeerAddress | None:
 def dialable(texts: Iterable[str], peer: str) -> tuple[str, ...]:
     """Filter the addresses that ``peer`` reports for itself down to those that can be dialled. They
     are returned without the peer id, and there are at most ``bounds.ADDRESSES_PER_PEER``."""
-    good: list[str] = []
+    usable: list[str] = []
     for text in texts:
         address = parse(text)
         if (
@@ -76,31 +76,33 @@ def dialable(texts: Iterable[str], peer: str) -> tuple[str, ...]:
         ):
             continue
         plain = str(address._replace(peer=""))
-        if plain not in good:
-            good.append(plain)
-        if len(good) == bounds.ADDRESSES_PER_PEER:
+        if plain not in usable:
+            usable.append(plain)
+        if len(usable) == bounds.ADDRESSES_PER_PEER:
             break
-    return tuple(good)
+    return tuple(usable)
 
 
 async def numeric(text: str) -> list[str]:
-    """The addresses for which a multiaddr stands, as the system resolves its name. libp2p would
-    query only DNS, and never find a name of ``/etc/hosts``. Raises OSError."""
+    """Resolve the host name in a multiaddr with the system's resolver, and return a multiaddr for
+    each IP address. A multiaddr without a name is returned as it is. libp2p's own resolver would
+    query only DNS, and miss the names in ``/etc/hosts``. Raises OSError."""
     address = parse(text)
     if address is None or address.family not in _DNS_FAMILIES:
         return [text]
     try:
-        found = await trio.socket.getaddrinfo(
+        resolved = await trio.socket.getaddrinfo(
             address.host, address.port, _DNS_FAMILIES[address.family], socket.SOCK_STREAM
         )
     except ValueError as error:
         raise OSError(f"{address.host} is not a valid host name: {error}") from None
-    hosts = dict.fromkeys(str(info[4][0]) for info in found[: bounds.ADDRESSES_PER_PEER])
+    hosts = dict.fromkeys(str(info[4][0]) for info in resolved[: bounds.ADDRESSES_PER_PEER])
     return [str(address._replace(family=_family(host), host=host)) for host in hosts]
 
 
 def check_listen(listen: Iterable[str]) -> tuple[PeerAddress, ...]:
-    """The listen addresses, with a free port in place of each 0. Raises :class:`CannotListen`."""
+    """Check that the node can listen on these multiaddrs, and return them parsed, with a free port
+    in place of each port 0. Raises :class:`CannotListen`."""
     checked: list[PeerAddress] = []
     for text in listen:
         address = parse(text)
@@ -128,9 +130,9 @@ def check_own(host: str) -> None:
 
 
 def advertised_host(listen: tuple[PeerAddress, ...], setting: str) -> str:
-    """The host at which others reach this node's Raft port. It is the setting, if there is one,
-    else the first listen address. For a wildcard it is the address from which the machine's default
-    route leaves."""
+    """Return the host at which other nodes reach this node's Raft port. That is ``setting``
+    (``node.advertise_host``) if it is set, or else the host of the first listen address. A wildcard
+    is replaced by this machine's address on its default route."""
     if setting:
         return setting
     first = listen[0].host
@@ -138,7 +140,8 @@ def advertised_host(listen: tuple[PeerAddress, ...], setting: str) -> str:
 
 
 def advertised(listen: tuple[PeerAddress, ...], setting: str, peer: str) -> tuple[str, ...]:
-    """The multiaddrs that this node advertises, with its peer id."""
+    """Return the multiaddrs, with the peer id, at which other nodes can dial this node. ``setting``
+    is ``node.advertise_host``, which replaces the host of each listen address if it is set."""
     multiaddrs: list[str] = []
     for address in listen:
         host = setting or (primary(address.host) if _wildcard(address.host) else address.host)
@@ -149,8 +152,8 @@ def advertised(listen: tuple[PeerAddress, ...], setting: str, peer: str) -> tupl
 
 
 def primary(wildcard: str) -> str:
-    """The machine's own address in the family of ``wildcard``; loopback when the machine has no
-    route."""
+    """Return this machine's address on its default route, in the IP version of ``wildcard``
+    (``0.0.0.0`` or ``::``). Returns the loopback address if there is no such route."""
     family = socket.AF_INET6 if ":" in wildcard else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:

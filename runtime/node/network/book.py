@@ -29,7 +29,7 @@ class AddressBook:
         self._path: Final = path
         self._me: Final = me
         self._reported: dict[str, tuple[str, ...]] = {}
-        self._given: dict[str, tuple[str, ...]] = {}
+        self._configured: dict[str, tuple[str, ...]] = {}
         self.unsaved = False
         """Whether the book has changed since :meth:`save`."""
         for text in bootstrap:
@@ -37,7 +37,7 @@ class AddressBook:
             assert address is not None, "the settings have checked it"
             if address.peer != me:
                 plain = str(address._replace(peer=""))
-                self._given[address.peer] = (*self._given.get(address.peer, ()), plain)
+                self._configured[address.peer] = (*self._configured.get(address.peer, ()), plain)
         self._load()
 
     def _load(self) -> None:
@@ -66,35 +66,39 @@ class AddressBook:
     @property
     def bootstrap(self) -> frozenset[str]:
         """Peer ids of the bootstrap peers."""
-        return frozenset(self._given)
+        return frozenset(self._configured)
 
     def peers(self) -> tuple[str, ...]:
         """All peers that have an address, bootstrap peers first."""
-        return (*self._given, *(peer for peer in self._reported if peer not in self._given))
+        return (
+            *self._configured,
+            *(peer for peer in self._reported if peer not in self._configured),
+        )
 
     def addresses(self, peer: str) -> tuple[str, ...]:
-        """The addresses that the peer reported, then those from the settings."""
+        """Return the multiaddrs at which to dial ``peer``: first those that it has reported, then
+        those from the settings."""
         reported = self._reported.get(peer, ())
         return (
             *reported,
-            *(address for address in self._given.get(peer, ()) if address not in reported),
+            *(address for address in self._configured.get(peer, ()) if address not in reported),
         )
 
     def learn(self, peer: str, addresses: Iterable[str]) -> bool:
-        """Take the addresses that ``peer`` reports for itself. Returns whether they are new. An
-        empty list changes nothing."""
-        good = dialable(addresses, peer)
-        if peer == self._me or not good or self._reported.get(peer) == good:
+        """Replace the addresses of ``peer`` by those that it reports for itself, and return whether
+        the book has changed. A list without any address that can be dialled is ignored."""
+        usable = dialable(addresses, peer)
+        if peer == self._me or not usable or self._reported.get(peer) == usable:
             return False
         if peer not in self._reported and len(self._reported) >= bounds.PEERS:
             return False
-        self._reported[peer] = good
+        self._reported[peer] = usable
         self.unsaved = True
         return True
 
     def save(self) -> None:
-        """Save the book. This blocks. A disk error is only a warning: the store reports a bad disk
-        first."""
+        """Write the addresses to the file. This blocks. An error is only logged, because a failing
+        disk is reported by the node's store anyway."""
         self.unsaved = False
         try:
             write_atomic(self._path, json.dumps(self._reported, indent=1).encode())

@@ -41,25 +41,26 @@ class Certificate:
     """The certificate of this node's gateway."""
 
     file: Path
-    """PEM of the private key and the certificate."""
+    """The path of the PEM file that has the private key and the certificate."""
     authority: str
-    """PEM of the certificate that signs all those of the cluster."""
+    """The certificate, in PEM, of the authority that signs the certificates of all gateways in the
+    cluster."""
     fingerprint: bytes
-    """The SHA-256 of our certificate."""
+    """The SHA-256 of this gateway's certificate, which the node announces in its heartbeats."""
 
 
 def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
     """Load this gateway's certificate from the directory ``identity``, or create one for the node
     ``peer``, signed with the key derived from the cluster's ``secret``. Raises OSError."""
-    key = derived_key(secret, b"torpor gateway authority 1")
-    authority = _certificate(_AUTHORITY, key.public_key(), key)
+    authority_key = derived_key(secret, b"torpor gateway authority 1")
+    authority = _certificate(_AUTHORITY, authority_key.public_key(), authority_key)
     file = identity / FILE
     certificate = _load(file, authority)
     if certificate is None:
-        own = ec.generate_private_key(ec.SECP256R1())
+        gateway_key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, peer)])
-        certificate = _certificate(name, own.public_key(), key)
-        private = own.private_bytes(
+        certificate = _certificate(name, gateway_key.public_key(), authority_key)
+        private = gateway_key.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
             serialization.NoEncryption(),
@@ -100,7 +101,8 @@ def builder(
     issuer: x509.Name,
     signer: ec.EllipticCurvePrivateKey,
 ) -> x509.CertificateBuilder:
-    """A certificate without its serial number and dates. One that is its own issuer is a CA."""
+    """Return a builder for a certificate, to which the caller adds the serial number and the dates.
+    If ``subject`` equals ``issuer``, the certificate is that of a certificate authority."""
     authority = subject == issuer
     usage = x509.KeyUsage(
         digital_signature=not authority,
@@ -130,8 +132,9 @@ def builder(
 
 
 def _load(file: Path, authority: x509.Certificate) -> x509.Certificate | None:
-    """The stored certificate, if it is complete, private and of this cluster. Replacing any other
-    is safe, because the next heartbeat announces the new fingerprint."""
+    """Return the certificate in ``file``, or None if it is missing, damaged, accessible to other
+    users or not signed by ``authority``. The caller can then safely create a new one, because the
+    next heartbeat announces its fingerprint."""
     try:
         if file.stat().st_mode & 0o077:
             return None

@@ -1,4 +1,5 @@
-"""The cluster's own certificate authority, and the certificate for clients that it issues.
+"""The cluster's own certificate authority, which issues the certificates that gateways show to
+clients.
 
 Every node derives the CA's key from the cluster's founding secret, or has inherited it from the
 cluster that this one was restored from. So it is the same on all, and it never expires.
@@ -47,14 +48,16 @@ def _now() -> dt.datetime:
 
 
 def ca_key(secret: bytes) -> bytes:
-    """The CA's private key for a founding secret, 32 bytes. It reveals nothing of the secret."""
+    """Derive the 32-byte private key of the cluster's certificate authority from the secret with
+    which the cluster was founded. The key reveals nothing of that secret."""
     key = certificates.derived_key(secret, b"torpor cluster ca 1")
     return key.private_numbers().private_value.to_bytes(32)
 
 
 class ClusterCa:
-    """The CA with this :func:`ca_key`, named after ``cluster``. ``pem`` is its certificate, the
-    same bytes on every node, and ``hash`` is what tokens and ``torpor login`` pin."""
+    """The cluster's certificate authority. ``key`` is the result of :func:`ca_key`, and ``cluster``
+    is the cluster id in its name. ``pem`` is its certificate, which is identical on all nodes.
+    ``hash`` is the hash by which join tokens and ``torpor login`` recognize that certificate."""
 
     def __init__(self, key: bytes, cluster: str) -> None:
         self._key = ec.derive_private_key(int.from_bytes(key), ec.SECP256R1())
@@ -73,17 +76,22 @@ class ClusterCa:
     def issue(self, hosts: Iterable[str], now: dt.datetime | None = None) -> Pair:
         """Issue a server certificate with a new key, for the names and addresses in ``hosts``. The
         returned chain has that certificate, followed by the CA's."""
-        own, now = ec.generate_private_key(ec.SECP256R1()), now or _now()
+        server_key = ec.generate_private_key(ec.SECP256R1())
+        now = now or _now()
         certificate = (
-            certificates.builder(_name("Torpor node"), own.public_key(), self._name, self._key)
+            certificates.builder(
+                _name("Torpor node"), server_key.public_key(), self._name, self._key
+            )
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - _BACKDATED)
             .not_valid_after(now + _VALID)
-            .add_extension(x509.SubjectAlternativeName(map(_alternative, hosts)), critical=False)
+            .add_extension(
+                x509.SubjectAlternativeName(map(_subject_alternative_name, hosts)), critical=False
+            )
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
             .sign(self._key, hashes.SHA256())
         )
-        key = own.private_bytes(
+        key = server_key.private_bytes(
             _PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         return Pair(certificate.public_bytes(_PEM) + self.pem.encode(), key)
@@ -99,9 +107,9 @@ class IssuedTls:
         self, ca: ClusterCa, hosts: Iterable[str], now: Callable[[], dt.datetime] = _now
     ) -> None:
         self.ca = ca
-        self._given = frozenset(hosts)
+        self._configured_hosts = frozenset(hosts)
         self._now = now
-        self._hosts = self._given | own_hosts()
+        self._hosts = self._configured_hosts | own_hosts()
         self._issued = now()
         self.pair = ca.issue(sorted(self._hosts), self._issued)
 
@@ -111,10 +119,12 @@ class IssuedTls:
         return x509.load_pem_x509_certificate(self.pair.certificate).not_valid_after_utc
 
     async def monitor(self, changed: Callable[[Pair], None]) -> None:
-        """Call ``changed`` with each new pair, until cancelled."""
+        """Renew the certificate when it is :data:`RENEW_AFTER` old, or when the machine has a new
+        name or address, and call ``changed`` with the new certificate and key. Runs until
+        cancelled."""
         while True:
             await trio.sleep(POLL_S)
-            hosts = self._given | own_hosts()
+            hosts = self._configured_hosts | own_hosts()
             now = self._now()
             # Renew also if the certificate was issued in the future, because the clock may have
             # been ahead at that time.
@@ -130,10 +140,10 @@ class IssuedTls:
 def own_hosts() -> frozenset[str]:
     """This machine's name, and the addresses of its interfaces, without link-local ones."""
     name = socket.gethostname().lower()
-    found = {"localhost", name} if HOST.fullmatch(name) else {"localhost"}
+    hosts = {"localhost", name} if HOST.fullmatch(name) else {"localhost"}
     try:
         interfaces = psutil.net_if_addrs()
-    # A sandbox without netlink cannot list the interfaces.
+    # The interfaces cannot be listed where netlink sockets are forbidden.
     except OSError:
         interfaces = {}
     for addresses in interfaces.values():
@@ -142,12 +152,12 @@ def own_hosts() -> frozenset[str]:
             for interface_address in addresses
             if interface_address.family in (socket.AF_INET, socket.AF_INET6)
         ]
-        found |= {ip for ip in ips if not ipaddress.ip_address(ip).is_link_local}
-    return frozenset(found)
+        hosts |= {ip for ip in ips if not ipaddress.ip_address(ip).is_link_local}
+    return frozenset(hosts)
 
 
 def der(pair: Pair) -> bytes:
-    """The first certificate of a pair, as a client receives it."""
+    """Return the server's own certificate, the first in the chain of ``pair``, in DER encoding."""
     return x509.load_pem_x509_certificate(pair.certificate).public_bytes(serialization.Encoding.DER)
 
 
@@ -155,7 +165,7 @@ def _name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-def _alternative(host: str) -> x509.GeneralName:
+def _subject_alternative_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:

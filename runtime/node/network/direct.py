@@ -1,7 +1,7 @@
 """Messages to one peer, over one persistent stream in each direction.
 
-The sender is the authenticated peer at the other end. When a peer sends more than its share,
-its stream is read more slowly, so that it waits and not the others.
+The sender is the authenticated peer at the other end. When a peer exceeds its rate limit, its
+stream is read more slowly, which delays only that peer.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class Direct:
         self._inbound: dict[str, Any] = {}
 
     async def on_stream(self, sender: str, stream: Any) -> None:
-        """Read one stream to its end. Only the newest stream of a peer counts. An older one belongs
-        to a connection that the peer has given up, which this side has not noticed yet."""
+        """Deliver the messages on an inbound stream until it ends. An older stream of the same peer
+        is reset, because it belongs to a connection that the peer has already given up."""
         older = self._inbound.get(sender)
         self._inbound[sender] = stream
         if older is not None:
@@ -69,7 +69,8 @@ class Direct:
         try:
             message = codec.decode(frame)
         except codec.CodecError as error:
-            # The stream goes on: a newer version may send messages that this one does not know.
+            # Keep reading the stream, because a node of a newer release may send messages that this
+            # release does not know.
             self._inbox.count("undecodable")
             log.debug("message not understood", peer=sender, because=str(error))
             return

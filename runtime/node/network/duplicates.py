@@ -26,12 +26,14 @@ def new_series() -> int:
 
 
 class SeenBroadcasts:
-    """For each series, the highest number seen and a bitmap of those just below it."""
+    """Remembers which broadcasts were received. For each author and series of sequence numbers, it
+    keeps the highest number, and a bitmap of which numbers just below it were seen."""
 
     def __init__(self) -> None:
         self._authors = FIFOCache[bytes, FIFOCache[int, tuple[int, int]]](bounds.PEERS)
 
     def has(self, author: bytes, number: int) -> bool:
+        """Return whether this broadcast was seen already, or is too old for the window to tell."""
         series = self._authors.get(author)
         highest, bits = (series or {}).get(number >> _COUNT_BITS, (-1, 0))
         behind = highest - number

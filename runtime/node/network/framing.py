@@ -1,7 +1,8 @@
 """Length-prefixed frames on a libp2p stream.
 
-A length is only believed up to its bound, so no peer can make this node allocate much memory. A
-frame may come in any number of pieces; py-libp2p's own ``read_exactly`` gives up after 100.
+A frame that announces more than the maximum length is rejected, so no peer can make this node
+allocate much memory. A frame may come in any number of pieces; py-libp2p's own ``read_exactly``
+gives up after 100.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ class ByteStream(Protocol):
 
 
 def framed(data: bytes) -> bytes:
-    """Make one frame of ``data``."""
+    """Return ``data`` with its length in front of it, as four bytes in network order."""
     return HEAD.pack(len(data)) + data
 
 
 class Frames:
-    """The frames that arrive on one stream."""
+    """Reads length-prefixed frames, of at most ``limit`` bytes each, from one stream."""
 
     def __init__(self, stream: ByteStream, limit: int) -> None:
         self._stream: Final = stream

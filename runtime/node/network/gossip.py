@@ -1,7 +1,7 @@
 """Broadcasts to all nodes, over gossipsub.
 
-The sender of a broadcast is the peer that signed it, never the one that passed it on. Each
-peer's limit is checked before work is done for it, and before anything is passed on in its name.
+The sender of a broadcast is the peer that signed it, never the one that passed it on. A peer's rate
+limit is checked before its broadcast is decoded, delivered or forwarded.
 
 This imports libp2p. Only :mod:`runtime.node.network.session` may import it, which is itself loaded
 in a thread.
@@ -45,7 +45,8 @@ def _ignore_peer_record(_frame: rpc_pb2.RPC, _host: IHost, _peer: ID) -> bool:
     return True
 
 
-# libp2p hard-codes both to 32, and silently loses bursts (measured: 10 of 500 delivered).
+# libp2p hard-codes the length of its queues to 32, and silently loses bursts (measured: 10 of 500
+# delivered).
 _module: Any = libp2p_pubsub
 _module.RpcQueue = functools.partial(
     RpcQueue, max_size=bounds.GOSSIP_QUEUE, max_message_size=bounds.RPC_BYTES
@@ -54,7 +55,8 @@ _module.RpcQueue = functools.partial(
 # signature, and our own heartbeats have the addresses already. If a record is older than the last
 # one, as after a clock was set back, libp2p ignores its sender for two hours.
 _module.maybe_consume_signed_record = _ignore_peer_record
-# Broadcasts are delivered at once, by the code below, so the channel stays empty.
+# `Gossip` delivers broadcasts straight to the inbox, so libp2p's channel for the subscription stays
+# empty.
 _module.SUBSCRIPTION_CHANNEL_SIZE = 1
 
 
@@ -63,15 +65,17 @@ def router(limit: int) -> GossipSub:
     of connections that this node may have."""
     return GossipSub(
         protocols=[PROTOCOL],
-        # The degrees 3/2/4 split ten nodes for good in one run of three. With these, every node of
-        # a small cluster is in every other's mesh.
+        # With a degree of 3 (low 2, high 4), ten nodes split into separate meshes for good in one
+        # run of three. With these values, every node of a small cluster is in every other's mesh.
         degree=8,
         degree_low=6,
         degree_high=max(12, min(limit, 16)),
-        # With the default of 120 s, late joiners get replays that are 22 s old.
+        # With the default interval of 120 s, a node that joins late is sent broadcasts that are 22
+        # s old.
         heartbeat_interval=1,
         adaptive_gossip_enabled=False,  # Adaptive gossip stretches a heartbeat of 1 s to 30 s.
-        # Spam protection drops a node's own broadcasts above 10/s. Our own limits are below.
+        # Spam protection drops a node's own broadcasts above 10 a second. `Gossip` applies our own
+        # rate limits instead.
         spam_protection_enabled=False,
         # Eclipse protection rejects several peers of one address, such as nodes on one machine.
         eclipse_protection_enabled=False,
@@ -82,7 +86,9 @@ def router(limit: int) -> GossipSub:
 
 
 class Gossip(libp2p_pubsub.Pubsub):
-    """Delivers broadcasts straight to :class:`Inbox`. ``strict_signing`` stays on."""
+    """libp2p's publish/subscribe service, changed to apply our rate limits and to deliver
+    broadcasts straight to the :class:`Inbox`. Every broadcast must still be signed by its
+    author."""
 
     def __init__(self, host: IHost, mesh: GossipSub, inbox: Inbox) -> None:
         super().__init__(
@@ -93,8 +99,8 @@ class Gossip(libp2p_pubsub.Pubsub):
             max_inbound_rpc_size=bounds.RPC_BYTES,
             allowed_topics={TOPIC},
         )
-        # The default is the time in seconds. After a burst and a restart, 300 of 300 new messages
-        # were then taken for duplicates.
+        # libp2p would begin the sequence numbers at the time in seconds. After a burst and a
+        # restart, numbers were then reused, and 300 of 300 new messages were taken for duplicates.
         self.counter = new_series()
         self._seen_broadcasts = SeenBroadcasts()
         self._inbox = inbox
@@ -141,8 +147,8 @@ class Gossip(libp2p_pubsub.Pubsub):
             super()._forget_all_subscriptions(peer_id)
 
     def _is_subscribed_to_msg(self, msg: rpc_pb2.Message) -> bool:
-        # libp2p calls this before it makes a task for the message. One frame may hold thousands of
-        # entries that are no valid messages.
+        # libp2p calls this before it starts a task for the message. Malformed messages are rejected
+        # here, because one frame may hold thousands of them.
         return (
             len(msg.topicIDs) == 1
             and msg.topicIDs[0] == TOPIC
@@ -171,9 +177,9 @@ class Gossip(libp2p_pubsub.Pubsub):
         delivered, in which case it is forwarded too. The cheapest checks come first."""
         inbox = self._inbox
         now = trio.current_time()
-        by = str(forwarder)
-        if not self._forwarders.take(by, now):
-            inbox.rate_limited(by)
+        forwarder_peer = str(forwarder)
+        if not self._forwarders.take(forwarder_peer, now):
+            inbox.rate_limited(forwarder_peer)
             return False
         # Consult libp2p's short-lived cache too. It catches duplicates from an author that has
         # begun more series than are remembered here.
@@ -183,22 +189,26 @@ class Gossip(libp2p_pubsub.Pubsub):
             return False
         author_id = ID(msg.from_id)
         author = str(author_id)
-        # The forwarder is authenticated, so its own broadcasts are limited before the cost of
-        # checking a signature. Broadcasts of others are limited after that check: otherwise a peer
-        # that forges a name could use up the share of the name's owner.
-        direct = author == by
+        # The forwarder is authenticated, so its own broadcasts are rate-limited before the costly
+        # check of the signature. Broadcasts of other authors are limited after that check.
+        # Otherwise a peer that forges an author could use up that author's rate limit.
+        is_from_author = author == forwarder_peer
         if author_id == self.my_id or inbox.banned(author):
             return False
-        if direct and not self._authors.take(author, now):
+        if is_from_author and not self._authors.take(author, now):
             inbox.rate_limited(author)
             return False
-        if not direct and author not in inbox.known() and not self._unknown.take(by, now):
+        if (
+            not is_from_author
+            and author not in inbox.known()
+            and not self._unknown.take(forwarder_peer, now)
+        ):
             inbox.count("gossip_limited")
             return False
         if not signature_validator(msg):
             inbox.count("gossip_unsigned")
             return False
-        if not direct and not self._authors.take(author, now):
+        if not is_from_author and not self._authors.take(author, now):
             inbox.count("gossip_limited")
             return False
         try:
@@ -209,16 +219,17 @@ class Gossip(libp2p_pubsub.Pubsub):
         return inbox.message(author, message)
 
     def notify_subscriptions(self, publish_message: rpc_pb2.Message) -> None:
-        """Do nothing: the message is delivered already."""
+        """Override libp2p's delivery to subscribers with nothing, because :meth:`push_msg` has
+        already delivered the message."""
 
     async def broadcast(self, data: bytes) -> None:
-        """Broadcast ``data``."""
+        """Sign ``data``, and gossip it to all nodes."""
         await self.publish(TOPIC, data)
 
     def forget_deliveries(self) -> None:
-        """Empty ``recent_message_deliveries``, which grows for ever when adaptive gossip is off.
-        Also empty the cache of up to 1,000 broadcasts with which libp2p would compare duplicates,
-        because :meth:`push_msg` passes no duplicate on."""
+        """Free memory in the gossipsub router. Empty its ``recent_message_deliveries``, which grows
+        for ever when adaptive gossip is off. Also empty the cache of up to 1,000 broadcasts with
+        which libp2p would compare duplicates, because :meth:`push_msg` passes no duplicate on."""
         mesh: Any = self.router
         mesh.recent_message_deliveries.clear()
         mesh.equivocation_detection.clear()

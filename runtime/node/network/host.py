@@ -91,7 +91,9 @@ class _Tcp(libp2p_tcp.TCP):
 
 
 class Handshake(Noise):
-    """Noise, followed by the greetings of :mod:`runtime.node.network.keyring`."""
+    """The Noise handshake, after which both sides exchange proofs that they have the cluster secret
+    (:mod:`runtime.node.network.keyring`). A peer that the keyring does not admit is
+    disconnected."""
 
     def __init__(self, key: Any, keyring: Keyring) -> None:
         super().__init__(key, noise_privkey=create_x25519().private_key)
@@ -115,8 +117,8 @@ class Handshake(Noise):
 
 
 class Host:
-    """A libp2p host with our admission rules. Connections are closed in ``nursery``, since libp2p's
-    ``close`` can hang."""
+    """A libp2p host that limits the connections and streams of each peer. Connections are closed by
+    background tasks in ``nursery``, because libp2p's ``close`` can hang."""
 
     def __init__(
         self,
@@ -153,8 +155,8 @@ class Host:
         self.network.set_resource_manager(None)
         # libp2p need not retry, because our own loop dials again.
         self.network.retry_config = RetryConfig(max_retries=0)
-        # libp2p dials every peer that it learns of, up to half of the high mark, whatever the low
-        # marks are.
+        # Disable libp2p's automatic dialling. It would dial every peer that it learns of, up to
+        # half of `high_watermark`, even though `min_connections` and `low_watermark` are 0.
         self.network.auto_connector.maybe_connect = _no_auto_connect
         self._me = identity.peer
         self._slots: Final = slots
@@ -167,20 +169,21 @@ class Host:
         self.network.add_conn = self._admit
         self.network._handle_inbound_connection = self._accept
         self.network.set_stream_handler(self._serve)
-        # Identify runs in a system task, where an exception ends the process. It sends addresses
-        # that our own signed heartbeats carry anyway. Inbound identify requests are still answered.
+        # Disable libp2p's identify protocol. It runs in a system task, where an exception ends the
+        # process, and it only sends addresses that our signed heartbeats carry anyway. Inbound
+        # identify requests are still answered.
         self.libp2p._schedule_identify = _no_identify
         self.libp2p.remove_stream_handler(ID_PUSH)
         assert IDENTIFY in self.libp2p.multiselect.handlers
 
     async def _accept(self, stream: Any, maddr: Multiaddr) -> None:
-        """Handle an inbound connection until it ends. libp2p's own method keeps a slot for each
-        connection until the node ends, so a node could have no more than 250 in its life."""
+        """Handle an inbound connection until it ends. libp2p's own method never frees the slot of a
+        connection, so a node could accept only 250 connections until its next restart."""
         address = stream.get_remote_address()
         muxed: Any = None
         with (
             trio.CancelScope() as scope,
-            self._pending.one(address[0] if address else "", scope.cancel),
+            self._pending.track(address[0] if address else "", scope.cancel),
         ):
             try:
                 muxed = await self.network.upgrade_inbound_raw_conn(
@@ -193,8 +196,9 @@ class Host:
             await muxed.event_closed.wait()
 
     async def _admit(self, muxed: Any, direction: str = "unknown") -> Any:
-        """Give a connection its slot, or close it. The authenticated peer at its other end is
-        known now."""
+        """Register a connection whose peer has just been authenticated. If the peer is this node or
+        is banned, or if no connection slot is free, close the connection and raise
+        ``SwarmException``."""
         peer = str(muxed.peer_id)
         try:
             if peer == self._me:
@@ -212,7 +216,8 @@ class Host:
             raise
 
     async def _serve(self, stream: Any) -> None:
-        """Handle an inbound stream. An exception of any handler would otherwise end the process."""
+        """Run the handler of an inbound stream, unless the peer is banned or has too many streams.
+        Any exception of the handler is caught, because it would otherwise end the process."""
         peer = str(stream.muxed_conn.peer_id)
         if self._streams[peer] >= bounds.STREAMS_PER_PEER or self._inbox.banned(peer):
             self._inbox.count("streams_refused")
@@ -243,8 +248,8 @@ class Host:
         connections = self.connections(peer)
         if not connections:
             raise SwarmException(f"{peer} is not connected")
-        # libp2p forgets a stream that is given up while it opens. It would keep its slot at both
-        # ends for seconds.
+        # Shield the opening from cancellation. libp2p loses track of a stream that is cancelled
+        # while it opens, and that stream would count against the limits at both ends for seconds.
         try:
             with timeouts.fail_after(bounds.WRITE_TIMEOUT, shield=True):
                 stream = await connections[-1].new_stream()
@@ -265,8 +270,8 @@ class Host:
         return stream
 
     async def dial(self, peer: str, address: str) -> None:
-        """Try one address once. This bypasses libp2p's list of peers that it does not dial for a
-        minute after a failure."""
+        """Make one attempt to connect to ``peer`` at ``address``. This bypasses libp2p's own
+        backoff, which would not dial a peer for a minute after a failure."""
         await self.network.dial_addr(Multiaddr(address), ID.from_base58(peer))
 
     def listens(self) -> bool:
@@ -275,7 +280,7 @@ class Host:
         return all(str(address) in self.network.listeners for address in self.listen)
 
     def connections(self, peer: str) -> list[Any]:
-        """Living connections to a peer, the newest last."""
+        """Return the open connections to ``peer``, with the newest last."""
         return [
             connection
             for connection in self._all()
@@ -283,7 +288,7 @@ class Host:
         ]
 
     def connected(self) -> set[str]:
-        """Peers with a living connection."""
+        """Return the ids of the peers that have an open connection."""
         return {
             str(connection.muxed_conn.peer_id)
             for connection in self._all()
@@ -292,7 +297,7 @@ class Host:
 
     def _all(self) -> list[Any]:
         return [
-            connection for several in self.network.connections.values() for connection in several
+            connection for of_peer in self.network.connections.values() for connection in of_peer
         ]
 
     def close_soon(self, muxed: Any) -> None:
@@ -314,8 +319,9 @@ class Host:
             await self.libp2p.close()
 
     def tidy(self) -> None:
-        """Free the slots of connections that ended silently. Close connections with too much
-        unread data, and those of peers that a rotation has left out. Called at intervals."""
+        """Free the slots of connections that have ended without a notification. Also close the
+        connections that have too much unread data, and those of peers that are banned or that a
+        rotation of the secret has left out. The session calls this periodically."""
         for muxed in self._slots.handles():
             if muxed.is_closed:
                 self._slots.leave(muxed)
@@ -327,11 +333,11 @@ class Host:
 
 
 async def _no_auto_connect() -> None:
-    """Replaces libp2p's function, and does nothing."""
+    """Do nothing. This replaces the function with which libp2p dials peers by itself."""
 
 
 def _no_identify(_peer: ID, *, reason: str) -> None:
-    """Replaces libp2p's function, and does nothing."""
+    """Do nothing. This replaces the function with which libp2p starts its identify protocol."""
 
 
 async def _close(muxed: Any) -> None:

@@ -1,8 +1,8 @@
 """The node's identity: its own key, its peer id, and the cluster's secret.
 
-A cluster is founded once, by an explicit act, which makes its secret (P60). The cluster's id
-follows from that secret, so no node can have the id of one cluster and the secret of another. Only
-their user can read the keys.
+A cluster's secret is created once, when an operator explicitly founds the cluster (P60). The
+cluster's id follows from that secret, so no node can have the id of one cluster and the secret of
+another. Only the user that runs the node can read the keys.
 
 There are two files under ``<data_dir>/identity/`` (directory 0700, files 0600). Both have libp2p's
 own forms, so that its tools read them: ``node.key`` is the ed25519 private key as libp2p's
@@ -52,8 +52,8 @@ class Identity:
 
     @property
     def secret(self) -> bytes:
-        """The founding secret, 32 bytes. Retired machines keep it, so it must not admit anybody:
-        use ``keyring.current`` for that."""
+        """The 32-byte secret with which the cluster was founded. Retired machines still have it, so
+        never use it to authenticate a peer. Use ``keyring.current`` for that."""
         return self.keyring.founding
 
 
@@ -81,30 +81,33 @@ def mint(data_dir: Path) -> None:
 
 
 def adopt(data_dir: Path, secret_file: Path | None) -> None:
-    """Join a cluster: make a key, and copy the cluster's secret from ``secret_file``. Without that
-    file the secret must be in its place already. Raises OSError, :class:`IdentityUnusable`."""
-    own = data_dir / DIRECTORY / SECRET
+    """Create the identity of a node that joins a cluster: generate its key, and copy the cluster's
+    secret from ``secret_file``. If that is None, the secret must be in ``identity/cluster.secret``
+    already. Raises OSError and :class:`IdentityUnusable`."""
+    own_file = data_dir / DIRECTORY / SECRET
     if secret_file is None:
-        if not own.exists():
+        if not own_file.exists():
             raise IdentityUnusable(
                 f"no cluster secret: copy {DIRECTORY}/{SECRET} from the data directory "
-                f"of a node of the cluster to {own} "
+                f"of a node of the cluster to {own_file} "
                 "(mode 0600), or name a copy in security.cluster_secret_file"
             )
-        _write_missing(data_dir, _secret(own))
+        _write_missing(data_dir, _read_keyring(own_file))
         return
-    given = _secret(secret_file)
-    if own.exists() and _secret(own).founding != given.founding:
+    keyring = _read_keyring(secret_file)
+    if own_file.exists() and _read_keyring(own_file).founding != keyring.founding:
         raise IdentityUnusable(
-            f"{secret_file} and {own} are secrets of two clusters; remove the one that is not meant"
+            f"{secret_file} and {own_file} are secrets of two clusters; "
+            "remove the one of the cluster that this node should not join"
         )
-    _write_missing(data_dir, given)
-    if (newest := _secret(own).merged(given.rotations)) != _secret(own):
+    _write_missing(data_dir, keyring)
+    if (newest := _read_keyring(own_file).merged(keyring.rotations)) != _read_keyring(own_file):
         store(data_dir, newest)
 
 
 def store(data_dir: Path, keyring: Keyring) -> None:
-    """Replace the cluster's secrets, durably. Raises OSError."""
+    """Write ``keyring`` durably to ``identity/cluster.secret``, in place of the old file. Raises
+    OSError."""
     write_atomic(data_dir / DIRECTORY / SECRET, keyring.text(), private=True)
 
 
@@ -136,10 +139,10 @@ def load(data_dir: Path) -> Identity:
         )
     seed = key[4:36]
     public = key[36:]
-    return Identity(peer_id(public), seed, _secret(data_dir / DIRECTORY / SECRET))
+    return Identity(peer_id(public), seed, _read_keyring(data_dir / DIRECTORY / SECRET))
 
 
-def _secret(path: Path) -> Keyring:
+def _read_keyring(path: Path) -> Keyring:
     try:
         return Keyring.parse(_read(path))
     except ValueError:

@@ -23,6 +23,10 @@ log = structlog.stdlib.get_logger("transport")
 
 @define
 class _Offence:
+    """One peer's violations of its rate limit. ``refused`` counts its rejected messages since the
+    time ``since``. ``until`` is when its ban ends, and each new ban lasts twice ``term``
+    seconds."""
+
     refused: int
     since: float
     until: float = 0.0
@@ -30,7 +34,7 @@ class _Offence:
 
 
 class Bans:
-    """The peers that flooded, and until when each is not let in."""
+    """Tracks the peers that exceed their rate limit, and bans those that flood for a time."""
 
     def __init__(self) -> None:
         self._offences: OrderedDict[str, _Offence] = OrderedDict()
@@ -45,9 +49,12 @@ class Bans:
         offence = self._offences.get(peer)
         if offence is None:
             if len(self._offences) >= bounds.PEERS:
-                # Forget the oldest offence whose ban is over; with none of them, the oldest one.
-                over = (offender for offender, it in self._offences.items() if now >= it.until)
-                del self._offences[next(over, next(iter(self._offences)))]
+                # The table is full. Forget the oldest peer that is not banned now, or the oldest of
+                # all if every one is banned.
+                not_banned = (
+                    offender for offender, entry in self._offences.items() if now >= entry.until
+                )
+                del self._offences[next(not_banned, next(iter(self._offences)))]
             offence = self._offences[peer] = _Offence(0, now)
         if now - offence.since > bounds.BAN:
             offence.refused = 0
@@ -62,9 +69,11 @@ class Bans:
 
 
 class Inbox:
-    """Delivers messages and counts events. ``offer`` queues an input for the engine unless it is
-    full, ``known`` returns its known peers, ``admits`` is the keyring's, and ``disconnect`` is
-    called with a peer that floods."""
+    """Passes received messages to the engine, and counts the network's events.
+
+    ``offer`` queues an input for the engine, and returns False if the queue is full. ``known``
+    returns the peers that the engine knows, and ``admits`` whether the keyring admits a peer. The
+    attribute ``disconnect`` is called with a peer that floods."""
 
     def __init__(
         self,
@@ -77,23 +86,24 @@ class Inbox:
         self._offer: Final = offer
         self._known: Final = known
         self._book: Final = book
-        self._seen: tuple[str, ...] = ()
-        self._kept: frozenset[str] = frozenset()
+        self._engine_peers: tuple[str, ...] = ()
+        self._known_peers: frozenset[str] = frozenset()
         self._bans = Bans()
         self.disconnect: Callable[[str], None] = lambda _peer: None
         self.counters: Counter[str] = Counter()
 
     def known(self) -> frozenset[str]:
         """The engine's known peers and the bootstrap peers."""
-        now = self._known()
+        engine_peers = self._known()
         # The engine makes a new tuple when it learns of a peer, so comparing identities is enough.
-        if now is not self._seen:
-            self._seen = now
-            self._kept = frozenset(now) | self._book.bootstrap
-        return self._kept or self._book.bootstrap
+        if engine_peers is not self._engine_peers:
+            self._engine_peers = engine_peers
+            self._known_peers = frozenset(engine_peers) | self._book.bootstrap
+        return self._known_peers or self._book.bootstrap
 
     def message(self, sender: str, message: Message) -> bool:
-        """Pass on one message of ``sender``. Returns False if the engine does not take it."""
+        """Queue a message of ``sender`` for the engine. Returns False if it is dropped because the
+        queue is full. The addresses in a heartbeat are also added to the address book."""
         if type(message) is Heartbeat:
             self._book.learn(sender, message.addresses)
         if not self._offer(Received(0, sender, message)):
@@ -108,7 +118,8 @@ class Inbox:
             self.count("engine_busy")
 
     def banned(self, peer: str) -> bool:
-        """Whether all that comes from this peer is dropped, also if another one passes it on."""
+        """Return whether ``peer`` is banned for flooding, or is not admitted by the keyring. Its
+        messages are then dropped, even if another peer forwards them."""
         return self._bans.banned(peer, trio.current_time()) or not self._admits(peer)
 
     def rate_limited(self, peer: str) -> None:

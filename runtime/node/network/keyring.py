@@ -30,8 +30,8 @@ from attrs import define, field
 from runtime.common.trust.credentials import Credentials
 
 KEPT: Final = 32
-"""The number of recent secrets that a greeting proves. A member that has missed more rotations
-needs a copy of the file."""
+"""How many of the newest secrets a node proves when it connects to a peer. A node that has missed
+more rotations than this needs a copy of another node's ``identity/cluster.secret``."""
 PROOF_BYTES: Final = 16
 
 _HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
@@ -40,13 +40,14 @@ _ADMITTED, _UNKNOWN, _RETIRED = range(3)
 
 
 class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One secret. ``number`` counts the rotations, and is 0 for the founding secret."""
+    """One version of the cluster secret. ``number`` counts the rotations, and is 0 for the secret
+    with which the cluster was founded."""
 
     number: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
     tokens_until: int = 0
-    """The time in Unix seconds at which all earlier tokens end, in which case this secret signs the
-    new ones. It is 0 if the rotation leaves tokens as they are."""
+    """If this rotation ends the tenants' tokens, the time in Unix seconds at which all earlier
+    tokens expire. New tokens are then signed with this secret. It is 0 if the tokens stay valid."""
     members: tuple[str, ...] = ()
     """The peers that may fetch this secret."""
     retired: tuple[str, ...] = ()
@@ -77,19 +78,20 @@ class Keyring:
     """The peers that are known to have the current secret."""
     retired: Callable[[], Collection[str]] = field(default=tuple, eq=False)
     on_greeted: Callable[[str], None] = field(default=lambda _peer: None, eq=False)
-    """A callback that gets each peer that a greeting has admitted."""
+    """Is called with the id of each peer that has been admitted on a new connection."""
     on_excluded: Callable[[str, bool], None] = field(default=lambda _by, _retired: None, eq=False)
-    """A callback that gets a peer that has a newer secret and will not share it, and whether that
-    is because this node was retired."""
+    """Is called when a peer has a newer secret, and will not share it with this node. The arguments
+    are that peer's id, and whether the reason is that this node was retired."""
 
     @classmethod
     def parse(cls, text: bytes) -> Keyring:
-        """The inverse of :meth:`text`. Raises ValueError."""
+        """Parse the contents of ``identity/cluster.secret``, as :meth:`text` returns them. Raises
+        ValueError."""
         if not text.startswith(_HEAD.encode()):
             raise ValueError("it is not a swarm key")
         digits, *lines = text[len(_HEAD) :].decode().split()
         if len(founding := bytes.fromhex(digits)) != 32:
-            raise ValueError("the key has another length than 32 bytes")
+            raise ValueError("the key is not 32 bytes long")
         try:
             inherited = None
             if lines and lines[0].startswith(_INHERITED):
@@ -101,8 +103,8 @@ class Keyring:
             raise ValueError("a rotation is damaged") from None
 
     def text(self) -> bytes:
-        """The founding secret as libp2p's swarm key, then a line of JSON for inherited credentials,
-        and one for each rotation."""
+        """Return the contents of ``identity/cluster.secret``: the founding secret as libp2p's swarm
+        key, then a line of JSON for inherited credentials, and one for each rotation."""
         lines = [msgspec.json.encode(rotation) + b"\n" for rotation in self.rotations]
         if self.inherited is not None:
             lines.insert(0, _INHERITED.encode() + msgspec.json.encode(self.inherited) + b"\n")
@@ -110,7 +112,8 @@ class Keyring:
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
-        """The secrets that a greeting proves, oldest first."""
+        """The newest :data:`KEPT` secrets, oldest first. On each new connection, this node proves
+        that it has them."""
         return (Secret(0, self.founding), *self.rotations)[-KEPT:]
 
     @property
@@ -121,10 +124,10 @@ class Keyring:
         """Return a keyring that also has the rotations in ``others``. Only the newest rotation
         keeps its lists of peers, because an older one never becomes current again. A rotation that
         has ended tokens is kept for ever, or those tokens would be valid again."""
-        every = {
+        by_id = {
             rotation.id: rotation for rotation in (*others, *self.rotations) if rotation.number
         }
-        ordered = sorted(every.values(), key=lambda rotation: (rotation.number, rotation.id))
+        ordered = sorted(by_id.values(), key=lambda rotation: (rotation.number, rotation.id))
         kept = [secret for secret in ordered[:-KEPT] if secret.tokens_until] + ordered[-KEPT:]
         older = [
             Secret(rotation.number, rotation.key, rotation.tokens_until) for rotation in kept[:-1]
@@ -132,22 +135,28 @@ class Keyring:
         return Keyring(self.founding, (*older, *kept[-1:]), self.inherited)
 
     def entitled(self, peer: str) -> bool:
-        """Whether this peer may have the current secret."""
+        """Return whether the current secret may be sent to ``peer``: it has the secret already or
+        is listed in the last rotation, and it is not retired."""
         named = peer in self.holders or peer in self.current.members
         return named and peer not in self.retired()
 
     def admits(self, peer: str) -> bool:
-        """Whether this peer's messages count. A retired peer that has the current secret is
-        admitted, since it could come back under a new peer id anyway. A heartbeat then stops it."""
+        """Return whether messages from ``peer`` are accepted. Before the first rotation, all are.
+
+        A retired peer that has the current secret is admitted too, since it could come back under a
+        new peer id anyway. It stops when a heartbeat shows it that it is retired."""
         return not self.rotations or peer in self.holders or self.entitled(peer)
 
     def greeting(self, me: str, peer: str) -> bytes:
+        """Return the bytes that this node sends to ``peer`` on a new connection. They say whether
+        it admits that peer, and prove each of its :attr:`secrets`."""
         standing = _RETIRED if peer in self.retired() else _UNKNOWN
         proofs = [_proof(secret, me, peer) for secret in self.secrets]
         return bytes((_ADMITTED if self.admits(peer) else standing, len(proofs))) + b"".join(proofs)
 
     def greeted(self, me: str, peer: str, greeting: bytes) -> bool:
-        """Take the greeting of ``peer``. Returns whether the connection may go on."""
+        """Check the proofs of secrets that ``peer`` has sent on a new connection, and note whether
+        it has the current secret. Returns whether the connection may stay open."""
         proofs = [greeting[at : at + PROOF_BYTES] for at in range(2, len(greeting), PROOF_BYTES)]
         expected = _proof(self.current, peer, me)
         proved = [hmac.compare_digest(expected, proof) for proof in proofs]

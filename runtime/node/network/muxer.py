@@ -68,10 +68,11 @@ class Socket(TrioTCPStream):
 
 
 class Stream(yamux.YamuxStream):
-    """Lets others have their turn after some messages, so that a flood keeps nobody waiting.
+    """A yamux stream whose reader yields to other tasks after every ``bounds.YIELD_BYTES``, so that
+    a flood on one stream does not block the event loop.
 
-    It allows the peer more data once half of the window was read. libp2p does so after each read,
-    so each message would cause others in return."""
+    It sends the peer a window update only after half of the window has been read. libp2p sends one
+    after each read, so each received message would cause several frames in return."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -83,9 +84,10 @@ class Stream(yamux.YamuxStream):
     async def _auto_tune_and_send_window_update(self, *, bytes_read: int = 0) -> None:
         self._pending_recv_release += bytes_read
         if self._pending_recv_release >= yamux.DEFAULT_WINDOW_SIZE // 2:
-            read, self._pending_recv_release = self._pending_recv_release, 0
-            self.recv_window += read
-            await self.send_window_update(read)
+            released = self._pending_recv_release
+            self._pending_recv_release = 0
+            self.recv_window += released
+            await self.send_window_update(released)
         self._read_since_yield += bytes_read
 
     async def read(self, n: int | None = -1) -> bytes:
@@ -128,11 +130,11 @@ class Wrapped(net_stream.NetStream):
 
 
 class Muxer(yamux.Yamux):
-    """Sends each frame as a whole, or ends the connection.
+    """A yamux multiplexer that either sends each frame completely, or ends the connection.
 
-    libp2p encrypts a frame and then waits until it is sent. A caller that gives up between the two
-    leaves the ciphers of both sides apart for good: the peer reads noise, and everything that is
-    sent to it later is lost without an error."""
+    libp2p encrypts a frame and then waits until it is sent. If the caller is cancelled in between,
+    the ciphers of the two sides are out of step for good: the peer cannot decrypt any more, and
+    everything that is sent to it later is lost without an error."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -159,8 +161,8 @@ class Muxer(yamux.Yamux):
             with suppress(RuntimeError):
                 self._nursery.start_soon(self._write_last_frame, stream.stream_id, flag)
         stream.closed = True
-        # libp2p discards the event on which the stream's reader waits, and does not set it. The
-        # reader would keep one of `bounds.STREAMS_PER_PEER` for ever.
+        # Wake the stream's reader. libp2p discards the event on which it waits without setting it,
+        # so the reader would count against `bounds.STREAMS_PER_PEER` for ever.
         if (arrived := self.stream_events.get(stream.stream_id)) is not None:
             arrived.set()
         self.stream_buffers.pop(stream.stream_id, None)
@@ -172,8 +174,8 @@ class Muxer(yamux.Yamux):
             await self._write_frame(struct.pack(yamux.YAMUX_HEADER_FORMAT, *header))
 
     async def cut(self) -> None:
-        """End the connection without a last frame, for which a hung peer would have no room. The
-        task that reads from it frees the rest."""
+        """Close the connection without sending yamux's closing frame, which would block if the peer
+        hangs. The task that reads from the connection then frees its other resources."""
         self.event_shutting_down.set()
         with trio.CancelScope(shield=True), suppress(Exception):
             await self.secured_conn.close()

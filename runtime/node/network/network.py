@@ -1,7 +1,8 @@
 """The one interface through which the node sends to other nodes.
 
 It hides libp2p. Sending never waits and never reports a loss, because the protocol deals with
-losses. When libp2p itself fails, that costs connections, but never the node.
+losses. If libp2p itself fails, it is restarted: the connections are lost, but the node keeps
+running.
 """
 
 from __future__ import annotations
@@ -70,8 +71,8 @@ class Network:
         self._session: Any = None
 
     def send(self, to: str, message: Message) -> None:
-        """Send to one peer, over its persistent stream. While the peer is not connected, the
-        message waits for a moment."""
+        """Queue a message for the peer ``to``, without waiting. If the peer is not connected, the
+        message stays queued for up to ``bounds.STALE`` seconds, and is then dropped."""
         if to not in self._outboxes and len(self._outboxes) >= bounds.PEERS:
             self._inbox.count("unsent")
             return
@@ -84,20 +85,21 @@ class Network:
         Gossip alone is not enough. It is slower, because it signs, and it silently loses messages
         while its mesh forms. And a node's direct answer must not overtake the request that the node
         broadcast a moment before. Where everybody is connected, gossip would only bring everything
-        a second time, and on a busy node a minute later. Heartbeats always go both ways:
-        nodes that this one does not know yet receive them, too.
+        a second time, and on a busy node a minute later. Heartbeats are always gossiped too, so
+        that they reach the nodes that this one does not know yet.
         """
         now = trio.current_time()
         connected = self.connected()
         for peer in connected:
             self._outbox(peer).put(message, now)
-        reached = connected.union((self._identity.peer,)).issuperset(self._known())
-        if not reached or type(message) is Heartbeat:
+        all_connected = connected.union((self._identity.peer,)).issuperset(self._known())
+        if not all_connected or type(message) is Heartbeat:
             self._broadcasts.put(message, now)
 
     async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
-        """Send a request, and return the response within ``within`` seconds. Each has at most
-        ``bounds.REQUEST_BYTES``. Raises :class:`PeerUnreachable` or :class:`PeerRejected`."""
+        """Send a request to ``peer``, and wait up to ``within`` seconds for its response. Each
+        payload has at most ``bounds.REQUEST_BYTES``. Raises :class:`PeerUnreachable` or
+        :class:`PeerRejected`."""
         return await self._rpc.request(self._open_request, peer, kind, payload, within)
 
     def serve(self, kind: str, handler: Handler) -> None:
@@ -107,7 +109,8 @@ class Network:
 
     @property
     def counters(self) -> Counter[str]:
-        """How often each event has happened so far, losses included."""
+        """The counts of the network's events since the node started, by name, such as messages that
+        were received or dropped."""
         return self._inbox.counters + Counter(
             unsent=sum(outbox.dropped for outbox in self._outboxes.values()),
             unbroadcast=self._broadcasts.dropped,
@@ -130,8 +133,9 @@ class Network:
         return await self._session.open_request(peer)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run until cancelled. The task counts as started when it listens. Raises
-        :class:`CannotListen` if it never could."""
+        """Run libp2p until cancelled, and restart it if it fails. ``task_status`` is notified once
+        the node listens. Raises :class:`CannotListen` if an address is taken before it has ever
+        listened."""
         # Import libp2p in a thread, because that takes 0.5-0.9 s, and the gateway's workers start
         # meanwhile.
         session = await threads.run(_load_session, abandon_on_cancel=True)
@@ -159,7 +163,7 @@ class Network:
             try:
                 await current.run(partial(up, current))
             except Exception as error:
-                taken = _listen_taken(error)
+                taken = _find_listen_error(error)
                 if taken is not None and not listened:
                     raise taken from None
                 # libp2p has a fault that no guard caught, so all of it is started again.
@@ -169,13 +173,18 @@ class Network:
             await trio.sleep(bounds.RESTART)
 
 
-def _listen_taken(error: BaseException) -> CannotListen | None:
+def _find_listen_error(error: BaseException) -> CannotListen | None:
     if isinstance(error, CannotListen):
         return error
     if isinstance(error, BaseExceptionGroup):
-        several = cast("BaseExceptionGroup[BaseException]", error).exceptions
+        inner_errors = cast("BaseExceptionGroup[BaseException]", error).exceptions
         return next(
-            (found for inner in several if (found := _listen_taken(inner)) is not None), None
+            (
+                listen_error
+                for inner in inner_errors
+                if (listen_error := _find_listen_error(inner)) is not None
+            ),
+            None,
         )
     return None
 
@@ -191,4 +200,5 @@ def _load_session() -> Any:
 
 
 def _ignore_file(_resolver: object, _file: object) -> None:
-    """Stand in for dnspython's ``read_resolv_conf``."""
+    """Do nothing. This replaces dnspython's ``read_resolv_conf``, which fails if
+    ``/etc/resolv.conf`` names no server."""

@@ -15,7 +15,9 @@ from protocol.wire.messages import Message
 
 
 class Outbox:
-    """A bounded queue of messages, each with its time. ``put`` never waits."""
+    """A queue of at most ``limit`` outgoing messages. ``put`` never waits, but drops the oldest
+    message if the queue is full. A message that has waited for more than ``stale`` seconds is
+    dropped too."""
 
     def __init__(self, limit: int, stale: float) -> None:
         self._limit: Final = limit
@@ -32,7 +34,8 @@ class Outbox:
         self._arrived.set()
 
     async def get(self) -> Message:
-        """Wait for the oldest message that is not stale. This is a checkpoint of trio."""
+        """Remove and return the oldest message that is not stale, and wait if there is none. Other
+        tasks always get a turn first."""
         if self._waiting:
             await trio.lowlevel.checkpoint()
         while (message := self.ready(trio.current_time())) is None:
@@ -41,7 +44,8 @@ class Outbox:
         return message
 
     def ready(self, now: float) -> Message | None:
-        """The oldest message that is not stale, without waiting; None when there is none."""
+        """Remove and return the oldest message that is not stale, or return None if there is
+        none."""
         while self._waiting:
             at, message = self._waiting.popleft()
             if now - at <= self._stale:

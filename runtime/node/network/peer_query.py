@@ -17,6 +17,7 @@ import trio
 from runtime.node.network.network import Network, PeerRejected, PeerUnreachable
 
 WITHIN: Final = 2.0
+"""Seconds for which a query waits for each peer's response."""
 
 T = TypeVar("T")
 
@@ -24,7 +25,9 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class PeerQuery(Generic[T]):
-    """A question that every node answers alike, with ``answer(subject)``."""
+    """One type of query between nodes, identified by ``name``. This object sends it to peers, and
+    also responds to theirs with ``answer(subject)``. ``kind`` is the type of the response, and
+    ``me`` is this node's peer id."""
 
     def __init__(
         self,
@@ -66,7 +69,8 @@ class PeerQuery(Generic[T]):
                 log.debug("peer left out", query=self._name, peer=peer, because=str(error))
 
         async with trio.open_nursery() as nursery:
-            # This node comes last, so that the others do not wait for its answer.
+            # Compute this node's own response last, so that it does not delay the requests to the
+            # others.
             for peer in sorted(peers, key=lambda peer: (peer == self._me, peer)):
                 if peer == self._me:
                     answers[peer] = await self._own(subject)

@@ -42,8 +42,8 @@ class Rpc:
         self._limits: dict[str, trio.Semaphore] = {}
 
     def serve(self, kind: str, handler: Handler) -> None:
-        """Answer requests of ``kind``, until the node ends."""
-        assert _named(kind), kind
+        """Register ``handler`` to respond to all requests of ``kind``."""
+        assert _is_valid_kind(kind), kind
         assert kind not in self._handlers, f"{kind} is served already"
         self._handlers[kind] = handler
 
@@ -57,7 +57,7 @@ class Rpc:
     ) -> bytes:
         """Send one request and return its answer. Raises :class:`PeerUnreachable`,
         :class:`PeerRejected`."""
-        assert _named(kind), kind
+        assert _is_valid_kind(kind), kind
         assert len(payload) <= bounds.REQUEST_BYTES, (
             f"{len(payload)} bytes are too many for one request"
         )
@@ -73,7 +73,7 @@ class Rpc:
         if response[:1] == _REJECTED:
             raise PeerRejected(response[1 : 1 + bounds.DETAIL].decode(errors="replace"))
         if response[:1] != _DONE:
-            raise PeerUnreachable(f"{peer} answered {kind} with something else than an answer")
+            raise PeerUnreachable(f"{peer} sent a malformed response to {kind}")
         return response[1:]
 
     async def _exchange(self, stream: Any, kind: str, payload: bytes) -> bytes:
@@ -88,7 +88,8 @@ class Rpc:
         return response
 
     async def on_stream(self, sender: str, stream: Any) -> None:
-        """Serve one request. An exception resets the stream."""
+        """Read one request from ``stream``, and write the response. If this raises an exception,
+        the caller resets the stream."""
         if self._serving[sender] >= bounds.SERVED_PER_PEER:
             busy = _REJECTED + b"busy: too many requests of this peer are being served"
             with trio.fail_after(bounds.GRACEFUL_CLOSE):
@@ -126,5 +127,5 @@ class Rpc:
         return _DONE + response
 
 
-def _named(kind: str) -> bool:
+def _is_valid_kind(kind: str) -> bool:
     return kind.isascii() and 0 < len(kind) <= bounds.KIND_LENGTH

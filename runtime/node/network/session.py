@@ -41,15 +41,17 @@ log = structlog.stdlib.get_logger("transport")
 
 @define
 class _Redial:
-    """When a peer is dialled again, and how long the pauses after that are."""
+    """The schedule for dialling one peer. ``at`` is the earliest time of the next dial, on trio's
+    clock, and ``backoff`` gives the pause after each failure."""
 
     backoff: Backoff
     at: float = 0.0
 
 
 class Session:
-    """One libp2p host and its tasks; see ``Network`` for the arguments. ``outbox`` returns the
-    queue of a peer."""
+    """One libp2p host, and the tasks that dial peers and send messages through it. ``broadcasts``
+    is the queue of messages to gossip, and ``outbox`` returns the queue for one peer. ``Network``
+    describes the settings."""
 
     def __init__(
         self,
@@ -123,7 +125,7 @@ class Session:
                         await host.close()
 
     async def open_request(self, peer: str) -> Any:
-        """Open a stream for a request, as soon as the peer is connected."""
+        """Wait until ``peer`` is connected, then open a stream to it for one request."""
         while not self._host.connections(peer):
             await self._changed.wait()
         return await self._host.open_stream(peer, rpc.PROTOCOL)
@@ -162,10 +164,10 @@ class Session:
     # Background tasks.
 
     async def _publish(self, gossip: Gossip) -> None:
-        own = Rates[str](bounds.AUTHOR_RATE, bounds.OWN_BURST, 1)
+        own_rate = Rates[str](bounds.AUTHOR_RATE, bounds.OWN_BURST, 1)
         while True:
             message = await self._broadcasts.get()
-            wait = own.owed(self._identity.peer, trio.current_time())
+            wait = own_rate.owed(self._identity.peer, trio.current_time())
             if wait:
                 await trio.sleep(wait)
             try:
@@ -219,14 +221,14 @@ class Session:
             redial.at = trio.current_time() + redial.backoff.next() * random.uniform(0.5, 1.0)
 
     async def _resolved(self, peer: str) -> list[str]:
-        found: list[str] = []
+        resolved: list[str] = []
         for address in self._book.addresses(peer):
             with trio.move_on_after(bounds.DIAL_TIMEOUT):
                 try:
-                    found += await numeric(address)
+                    resolved += await numeric(address)
                 except OSError as error:
                     log.debug("dial failed", peer=peer, address=address, because=str(error)[:200])
-        return found
+        return resolved
 
 
 class _Notifee(INotifee):

@@ -1,17 +1,18 @@
 """Writes the directory from which a member of a new Raft group first starts (P12).
 
-It has one snapshot, with an SQLite file and the list of voters, and a log of one no-op. To rqlited
-that is a member that has slept, so its first start is an ordinary restart, and any majority can
-serve.
+The directory has one snapshot, with an SQLite file and the list of voters, and a log of one no-op.
+To rqlited it looks like the directory of a member that has hibernated, so its first start is an
+ordinary restart, and any majority can serve.
 
 These facts about rqlited 8.26 shape it:
 
-- The snapshot's term is 1. rqlited counts its own from there, and would reject each of its
-  snapshots as older than one with a higher term.
+- The snapshot's term is 1. The new group's terms begin there, so with a higher term rqlited would
+  reject each snapshot of its own as older than this one.
 - rqlited changes the snapshot's file in place, so it is never a hard link into a history.
 - The log has the snapshot's last entry. Without it, a member that has an uncommitted entry after
   the snapshot would reject each new leader's entries, and be sent the snapshot for ever.
-- That index is at least 2. From a log that begins at 1, a new member would get no snapshot."""
+- The snapshot's index is at least 2. From a log that begins at 1, a new member would get no
+  snapshot."""
 
 from __future__ import annotations
 
@@ -36,18 +37,18 @@ from runtime.node.rqlited import verification
 from runtime.node.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]
-"""Writes the origin to this path, as an SQLite file in WAL mode. Raises :class:`OriginMissing` and
-OSError."""
+"""A function that writes the *origin*, which is the contents with which the new Raft group begins,
+to the given path as an SQLite file in WAL mode. Raises :class:`OriginMissing` and OSError."""
 
 _TERM: Final = 1
 LOWEST_INDEX: Final = 2
-"""The index of a new database's snapshot. No entry up to it is a write."""
+"""The Raft index of a new database's first snapshot. All writes have higher indexes."""
 
 
 async def write(directories: Directories, spec: StartSpec, materialize: Materialize | None) -> None:
     """Write the replica's directory durably, with an empty database unless ``materialize`` is
-    given. A directory that this member has already is kept, and any other is set aside. Raises
-    :class:`OriginMissing` and OSError."""
+    given. An existing directory is kept if it is intact and belongs to this Raft node id. Any other
+    is set aside. Raises :class:`OriginMissing` and OSError."""
     files = directories.replica(spec.name, spec.incarnation)
     if directories.intact(files, spec.node_id):
         await threads.run(make_durable, files)
@@ -60,7 +61,8 @@ async def write(directories: Directories, spec: StartSpec, materialize: Material
 
 
 def delete_unfinished(files: ReplicaFiles) -> None:
-    """Free the space that a failed bootstrap has taken. A directory with data is left alone."""
+    """Delete the directory that a failed bootstrap has left, unless it has a marker file or a Raft
+    log."""
     with suppress(OSError):
         if not _has_data(files):
             shutil.rmtree(files.path)
@@ -75,9 +77,11 @@ def _index(spec: StartSpec) -> int:
 
 
 def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> None:
-    """Make room for a new bootstrap. Existing data is set aside. The marker is written last, so a
-    directory with neither a marker nor a log is an interrupted bootstrap. It may be large and has
-    nothing worth keeping, so it is deleted."""
+    """Remove the replica's old directory, and create the empty directory ``snapshot`` in a new one.
+
+    Existing data is set aside. The marker file is written last, so a directory with neither a
+    marker nor a log is an interrupted bootstrap. It may be large and has nothing worth keeping, so
+    it is deleted."""
     if _has_data(files):
         directories.set_aside(files)
     elif files.path.exists():
@@ -86,6 +90,8 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
 
 
 def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bool) -> None:
+    """Write the snapshot's metadata, the Raft log and the marker file for the snapshot file
+    ``database``, and sync them all. With ``empty``, first write that file as an empty database."""
     files = directories.replica(spec.name, spec.incarnation)
     snapshot = database.with_suffix("")
     if empty:

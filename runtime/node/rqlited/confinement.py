@@ -19,6 +19,7 @@ from runtime.node.rqlited.preparation import StartSpec
 
 Wanted = Literal["auto", "require", "off"]
 TRY_S: Final = 10.0
+"""The timeout in seconds for the trial run of a confined ``rqlited -version``."""
 
 _SYSTEM: Final = (
     *all_with(RUN, ("/lib", "/lib64", "/usr/lib", "/usr/lib64")),
@@ -57,7 +58,8 @@ class ConfinementStatus:
 
 
 def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
-    """Decide whether rqlited is confined. Try the binary once: one that needs libraries from
+    """Decide from the setting ``rqlite.confine`` and the kernel's abilities whether rqlited will be
+    confined. This runs the binary once under confinement, because one that needs libraries from
     elsewhere would otherwise fail at each start. Raises :class:`CannotConfine`."""
     if wanted == "off":
         return ConfinementStatus(False, "not confined: rqlite.confine is off")
@@ -73,13 +75,14 @@ def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
         return ConfinementStatus(True, f"confined to its directories (Landlock ABI {version})")
     if wanted == "require":
         raise CannotConfine(
-            f"rqlite.confine is require, but {cause}; write auto to run rqlited unconfined then"
+            f"rqlite.confine is require, but {cause}; set it to auto to run rqlited unconfined"
         )
     return ConfinementStatus(False, f"not confined: {cause}")
 
 
 def bare(binary: Binary) -> Confinement:
-    """Return what the program needs without a database."""
+    """Return a confinement that allows only the program and the system files that it needs, which
+    is enough for ``rqlited -version``."""
     return Confinement(((binary.path, RUN), *_SYSTEM))
 
 

@@ -1,8 +1,9 @@
 """Computes the digest by which members compare their replicas before a seal (P34).
 
-The head in the table ``state`` names the tenant's pages, and a replica that has missed a batch has
-none. So the digest needs only that table, and the two that have no checksums. A damaged page needs
-no comparison, because its own checksum shows it to :mod:`runtime.node.rqlited.monitors.scrub`."""
+The *head*, a value in the table ``state``, identifies the contents of all of the tenant's pages,
+and is NULL on a replica that has missed a batch. So the digest needs only that table, and the
+tables of idempotency keys and migrations, which have no checksums. A damaged page needs no
+comparison, because its own checksum shows it to :mod:`runtime.node.rqlited.monitors.scrub`."""
 
 from __future__ import annotations
 
@@ -17,14 +18,16 @@ from runtime.common.pages.wal_view import FilesReplaced, ViewLost
 from runtime.node.rqlited import verification
 
 COMPARED_PAGES: Final = 2048
-"""The digest of a database with up to this many pages also covers their checksums, because reading
-them takes only milliseconds."""
+"""If a database has at most this many pages, its digest also covers the checksum of each page,
+because reading them all takes only milliseconds."""
 _NEXT_KEYS: Final = "SELECT * FROM keys WHERE key > ? ORDER BY key LIMIT 128"
-"""A database can have millions of idempotency keys, which must not all be in the node's memory."""
+"""The query for the next 128 idempotency keys. They are read in portions, because a database can
+have millions of them, which must not all be in the node's memory."""
 
 
 class Unreadable(Exception):
-    """The files are not those of a database at rest. The text is one line."""
+    """Raised if no digest can be computed, because the database's files have changed during the
+    read or are corrupt. The message is one line."""
 
 
 def digest(files: ReplicaFiles) -> bytes:
@@ -41,8 +44,8 @@ def digest(files: ReplicaFiles) -> bytes:
 
 
 def digest_of_file(path: Path) -> bytes:
-    """Return a digest of all contents of an outer file that nobody has open. Raises
-    :class:`Unreadable` and OSError."""
+    """Return a digest of all contents of a replica's SQLite file, which stores the tenant's pages
+    as rows. No process may have the file open. Raises :class:`Unreadable` and OSError."""
     try:
         with outer.opened(path) as file:
             return _digest(file, with_pages=True)

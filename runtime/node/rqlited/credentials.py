@@ -21,7 +21,8 @@ _PURPOSE: Final = b"password of rqlited's HTTP port"
 
 
 def password_of(files: ReplicaFiles) -> str:
-    """The password of this database. Raises OSError if its TLS identity cannot be read."""
+    """Return the password of this database's rqlited processes, which is derived from its TLS
+    identity. Raises OSError if that file cannot be read."""
     return hmac.digest(files.tls.read_bytes(), _PURPOSE, hashlib.sha256).hex()
 
 
@@ -34,7 +35,7 @@ def admit(files: ReplicaFiles) -> str:
         # Keep a file that is already correct. Replacing it would make ext4 flush it at every wake.
         if files.users.read_bytes() == text and not files.users.stat().st_mode & 0o077:
             return password
-    # A loss costs nothing, because each start compares the file and writes it again.
+    # The file needs no sync, because each start checks it, and writes it again if necessary.
     write_atomic(files.users, text, durable=False, private=True)
     return password
 

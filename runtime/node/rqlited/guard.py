@@ -12,8 +12,9 @@ SQLite's own locks (https://sqlite.org/walformat.html#locks):
 They are open file description locks, which no ``close`` of another descriptor releases. Neither
 makes the node a reader, so neither can make a snapshot fail.
 
-No lock can prevent a write. So the node stamps the WAL index, and by that stamp every reader of the
-file notices a commit that rqlited has not made (:func:`runtime.common.pages.wal_view.stamp`).
+No lock can prevent a write. So the node writes a *stamp* into the WAL index, which is the number of
+commits that the database had when it was restored. With it, every reader of the file notices a
+commit that rqlited has not made (:func:`runtime.common.pages.wal_view.stamp`).
 
 See ``specs/design/rqlite.md#other-programs``.
 """
@@ -40,8 +41,9 @@ _CHECKPOINTED: Final = "another program has checkpointed its file during a snaps
 
 
 @frozen
-class _Held:
-    """The files that rqlited has made at its last restore."""
+class _LockedFiles:
+    """The database file and WAL index on which the node holds locks. rqlited created them when it
+    last restored a snapshot."""
 
     database: int
     index: int
@@ -51,7 +53,8 @@ class _Held:
 
 
 class FileGuard:
-    """Guards the files of one run. All methods belong to one trio thread.
+    """Protects the files of one rqlited process from other programs. All methods must be called
+    from the same trio thread.
 
     The methods that check raise :class:`Touched` if rqlited has to be restarted, and OSError while
     they cannot tell, for example because rqlited is replacing its files."""
@@ -60,13 +63,15 @@ class FileGuard:
         self._files = files
         self.pid: int | None = None
         """The pid of rqlited, or None while there is no process whose files could be guarded."""
-        self._held: _Held | None = None
+        self._held: _LockedFiles | None = None
         self._resources = ExitStack()
         self._modified_ns: int | None = None
-        """The database file's time of modification, or None while checkpoints are allowed."""
+        """The database file's expected modification time in nanoseconds, or None while the
+        checkpoint lock is released for a snapshot, when the file may change."""
         self._resets: int | None = None
-        """:attr:`wal.Index.resets` when checkpoints were last allowed. It is None if they were
-        still allowed from a snapshot that had failed."""
+        """The WAL's count of resets (:attr:`wal.Index.resets`) when the checkpoint lock was last
+        released for a snapshot. It is None if the lock had not been taken back after a failed
+        snapshot."""
         self._was_closed = False
         """Whether a process has closed the WAL index since the last :meth:`was_opened`."""
 
@@ -83,8 +88,9 @@ class FileGuard:
         """Check that rqlited's files are in their places, and that nobody else is writing them. If
         rqlited has made new files, lock those. This takes only a few system calls."""
         files = self._files
-        # rqlited deletes the database before its WAL. So a database that is still in its place
-        # after the WAL was found missing shows that somebody else has deleted that.
+        # Look at the WAL first. rqlited deletes the database file before its WAL, so if the WAL is
+        # missing and the database file is still there afterwards, another program has deleted the
+        # WAL.
         inodes = _inode(files.wal), _inode(files.wal_index)
         database = files.database.stat()
         held = self._held
@@ -123,7 +129,7 @@ class FileGuard:
             with suppress(OSError):  # Without the watch, only a short connection goes unnoticed.
                 closes = inotify.Watch(files.wal_index, inotify.CLOSE_WRITE, self._note_close)
                 resources.callback(closes.close)
-            self._held = _Held(database, index, tuple(stat.st_ino for stat in stats))
+            self._held = _LockedFiles(database, index, tuple(stat.st_ino for stat in stats))
             self._modified_ns = stats[-1].st_mtime_ns
             self._resets = None
             self._resources = resources.pop_all()
@@ -131,9 +137,9 @@ class FileGuard:
     def _note_close(self) -> None:
         self._was_closed = True
 
-    def check_contents(self) -> _Held:
-        """Like :meth:`check`, and also check that the WAL has rqlited's commits and no others. Also
-        raises what :func:`outer.state_of` raises."""
+    def check_contents(self) -> _LockedFiles:
+        """Run :meth:`check`, and also check that the WAL has all of rqlited's commits and no
+        others. Returns the locked files. Also raises the errors of :func:`outer.state_of`."""
         self.check()
         files = self._files
         held = self._held
@@ -144,7 +150,8 @@ class FileGuard:
         return held
 
     def was_opened(self) -> bool:
-        """Return whether another SQLite connection is open, or was closed since the last call."""
+        """Return whether a program other than rqlited has a SQLite connection to the database, or
+        has closed one since the last call."""
         if (held := self._held) is None:
             return False
         inotify.dispatch()
@@ -166,7 +173,8 @@ class FileGuard:
         return wal.holder(descriptor, lock) not in (None, self.pid, os.getpid())
 
     def allow_checkpoints(self) -> None:
-        """Give up the checkpoint lock for a snapshot. Raises as :meth:`check_contents` does."""
+        """Release the checkpoint lock, so that rqlited can checkpoint the WAL for a snapshot. The
+        files are checked first, with :meth:`check_contents`."""
         held = self.check_contents()
         was_locked = self._modified_ns is not None
         self._resets = wal.read_index(held.index).resets if was_locked else None
@@ -174,9 +182,9 @@ class FileGuard:
         wal.unlock(held.index, wal.CHECKPOINT_LOCK)
 
     async def prove_snapshot(self) -> None:
-        """Take the checkpoint lock back after rqlited has finished a snapshot. Prove that this has
-        every page of the database file, and so that the WAL has every page written since. Raises as
-        :meth:`check_contents` does."""
+        """Take the checkpoint lock back after rqlited has finished a snapshot. Check that the
+        snapshot has every page of the database file, which shows that the WAL has every page
+        written since. Raises as :meth:`check_contents` does."""
         held = self.check_contents()
         try:
             wal.lock(held.index, wal.CHECKPOINT_LOCK)
@@ -193,7 +201,7 @@ class FileGuard:
         if self._held is held:
             self._modified_ns = modified_ns
 
-    def _was_only_checkpoint(self, held: _Held) -> bool:
+    def _was_only_checkpoint(self, held: _LockedFiles) -> bool:
         """Return True if no checkpoint but rqlited's can have changed the database file. False
         proves nothing: SQLite also chooses a new count of resets at the first write to a WAL.
 

@@ -4,8 +4,8 @@ rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``,
 checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect. No
 connection is opened in advance: an unused one delays rqlited's shutdown by five seconds.
 
-Every request of the node passes :meth:`RqliteHttp.request`, which resumes a paused rqlited.
-So no caller needs to know about pauses."""
+Every HTTP request of the node goes through :meth:`RqliteHttp.request`, which resumes a paused
+rqlited. So no caller needs to know about pauses."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from runtime.common.machine import timeouts
 from runtime.node.rqlited.credentials import authorization
 from runtime.node.rqlited.usage import Usage
 
-_BODY: Final = 4 * 1024 * 1024
+_MAX_BODY_BYTES: Final = 4 * 1024 * 1024
 """The size limit of a response body in bytes. ``/status`` needs only a few KB."""
-_IDLE: Final = 2
+_MAX_IDLE_CONNECTIONS: Final = 2
 _CHUNK: Final = 65536
-_BATCHES: Final = quote("SELECT batches FROM state")
+_BATCHES_QUERY: Final = quote("SELECT batches FROM state")
 
 
 class RqliteError(Exception):
-    """A request failed or timed out."""
+    """Raised if a request to rqlited has failed or timed out."""
 
 
 @frozen
@@ -41,8 +41,8 @@ class Reply:
     body: bytes
 
     def json(self) -> dict[str, Any]:
-        """Raises :class:`RqliteError` unless this is a 200 with a JSON object that holds no
-        error, not even that of a statement."""
+        """Return the body as a JSON object. Raises :class:`RqliteError` if the status is not 200,
+        the body is no such object, or it reports an error of the request or of any statement."""
         fields = self.document()
         for result in fields.get("results", ()):
             if "error" in result:
@@ -50,7 +50,8 @@ class Reply:
         return fields
 
     def document(self) -> dict[str, Any]:
-        """Like :meth:`json`, but a statement may have failed."""
+        """Return the body as a JSON object, as :meth:`json` does, but do not raise for the error of
+        a single statement."""
         if self.status != 200:
             raise RqliteError(
                 f"HTTP {self.status}: {self.body[:300].decode(errors='replace').strip()}"
@@ -69,7 +70,7 @@ class Reply:
 
 @frozen
 class Store:
-    """The state of rqlited's store, from ``/status``."""
+    """One member's view of its Raft group, from the section ``store`` of rqlited's ``/status``."""
 
     fsm_index: int
     """The index of the last log entry that was applied to SQLite."""
@@ -78,7 +79,7 @@ class Store:
     leads: bool
     """Whether this member is the leader."""
     addresses: Mapping[str, str]
-    """The voters of its own Raft configuration: node id → Raft address."""
+    """The Raft address of each voter in this member's Raft configuration, by node id."""
     copying: Mapping[str, str]
     """The Raft addresses of the non-voters, which are still catching up, by node id."""
 
@@ -105,18 +106,21 @@ class _Response:
 
 
 class RqliteHttp:
-    """A client for a few concurrent requests. Methods take a timeout ``within`` in seconds
-    (:mod:`runtime.common.machine.timeouts`), and raise :class:`RqliteError`. Only a GET on a dead
-    keep-alive connection is retried."""
+    """An HTTP client for one local rqlited, meant for a few concurrent requests.
+
+    Methods take a timeout ``within`` in seconds (:mod:`runtime.common.machine.timeouts`), and raise
+    :class:`RqliteError`. A request is retried only if it is a GET that has found its keep-alive
+    connection closed."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self.password = password
-        """See :mod:`runtime.node.rqlited.credentials`."""
+        """The password of rqlited's HTTP port (:mod:`runtime.node.rqlited.credentials`)."""
         self.usage = Usage()
         self.last_store: Store | None = None
         """What :meth:`store` has last returned."""
         self._paused_uses: int | None = None
-        """:attr:`Usage.uses` at that time, if the process was paused."""
+        """The value of :attr:`Usage.uses` when ``last_store`` was fetched, or None if the process
+        was not paused then. While the two are equal, ``last_store`` is still current."""
         self._host = host
         self._port = port
         self._idle: list[trio.SocketStream] = []
@@ -139,16 +143,19 @@ class RqliteHttp:
             self._idle.pop().socket.close()
 
     async def strong_read(self, within: float) -> int:
-        """Read through the Raft log, which succeeds only when a quorum has committed every entry
-        before the read. Returns :meth:`batches`."""
+        """Make a read that goes through the Raft log, and so succeeds only when a quorum has
+        committed every earlier entry. Returns the number of write batches that the leader has
+        applied."""
         return await self.batches("strong", within)
 
     async def batches(self, level: Literal["none", "weak", "strong"], within: float) -> int:
-        """Return how many batches the leader has, or with the level ``none`` this member. The
-        result is 0 if the file is too damaged to say. That is no error here, because only a member
-        that serves is repaired."""
+        """Return the number of write batches that the leader has applied, or with the level
+        ``none``, that this member has applied.
+
+        The result is 0 if the database file is too damaged for the query. That raises no error,
+        because a member has to become ready before it can be repaired."""
         milliseconds = max(1, math.ceil(within * 1000))
-        target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={_BATCHES}"
+        target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={_BATCHES_QUERY}"
         reply = (await self.request("GET", target, within)).document()
         match reply.get("results"):
             case [{"values": [[int(batches)]]}]:
@@ -156,11 +163,13 @@ class RqliteHttp:
             case [_]:
                 return 0
             case _:
-                raise RqliteError(f"a {level} read gave {str(reply)[:200]}")
+                raise RqliteError(f"unexpected result of a {level} read: {str(reply)[:200]}")
 
     async def store(self, within: float) -> Store:
-        """The store's state. Call it rarely: rqlited walks through its data directory for it, which
-        takes a few milliseconds. A paused rqlited is asked only once until its next use."""
+        """Return this member's view of its Raft group, from ``/status``.
+
+        Call this rarely: rqlited walks through its data directory for it, which takes a few
+        milliseconds. For a paused rqlited, the result is cached until its next use."""
         uses = self.usage.uses
         was_paused = self.usage.paused
         if self.last_store is None or self._paused_uses != uses:
@@ -186,8 +195,9 @@ class RqliteHttp:
             raise RqliteError(f"/status is not as expected: {error!r}") from None
 
     async def snapshot(self, kept: int, within: float) -> None:
-        """Fold the WAL into ``db.sqlite``, and keep the last ``kept`` entries of Raft's log. This
-        succeeds also if there was nothing new. After any error the result is unknown."""
+        """Make rqlited take a Raft snapshot, which checkpoints the WAL into ``db.sqlite``, and
+        truncates the Raft log to its last ``kept`` entries. Having nothing new to snapshot counts
+        as success. After any error, it is unknown whether the snapshot was taken."""
         reply = await self.request("POST", f"/snapshot?trailing_logs={kept}", within)
         if reply.status != 200 and b"nothing new to snapshot" not in reply.body:
             reply.json()
@@ -208,8 +218,8 @@ class RqliteHttp:
         failure, a timeout or an oversized response raises :class:`RqliteError`."""
         try:
             with timeouts.fail_after(within), self.usage.request(changes=target != "/status"):
-                # A kept connection may be dead already. So a GET is retried, and a POST never
-                # uses one.
+                # rqlited may have closed an idle connection already. So a GET that fails on one is
+                # retried, and other methods always open a new connection.
                 while self._idle and method == "GET":
                     reply = await self._exchange(self._idle.pop(), method, target, body, kept=True)
                     if reply is not None:
@@ -266,9 +276,9 @@ class RqliteHttp:
                     raise trio.BrokenResourceError("rqlited closed the connection")
                 begun = True
                 response.parser.feed_data(chunk)
-                if len(response.body) > _BODY:
+                if len(response.body) > _MAX_BODY_BYTES:
                     raise RqliteError(
-                        f"answer to {method} {target[:60]} is longer than {_BODY} bytes"
+                        f"answer to {method} {target[:60]} is longer than {_MAX_BODY_BYTES} bytes"
                     )
         except trio.BrokenResourceError:
             if kept and not begun:
@@ -278,7 +288,7 @@ class RqliteHttp:
             reusable = response.keep_alive
             return Reply(response.parser.get_status_code(), bytes(response.body))
         finally:
-            if reusable and len(self._idle) < _IDLE:
+            if reusable and len(self._idle) < _MAX_IDLE_CONNECTIONS:
                 self._idle.append(stream)
             else:
                 stream.socket.close()

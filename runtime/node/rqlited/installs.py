@@ -19,15 +19,20 @@ _COMPACTED: Final = "failed to get log: index="
 
 @define(eq=False)
 class Installs:
-    """What one process has logged since its last snapshot."""
+    """Follows the log lines of one rqlited since its last snapshot, to notice that it is sending
+    that snapshot to the same follower again and again."""
 
     repeats: bool = False
-    """A follower has rejected entries after it was sent the snapshot."""
+    """Whether a follower has rejected entries even after it was sent the snapshot. The leader then
+    needs a newer snapshot."""
     _rejecting: str = ""
+    """The node id of the follower that has last rejected entries, until it is sent the snapshot."""
     _installed: set[str] = field(factory=set[str])
+    """The node ids of the followers that have been sent the snapshot."""
 
     def note(self, line: str) -> bool:
-        """Note one line of the log, and return whether the leader now sends its snapshot."""
+        """Process one line of rqlited's stderr. Returns whether the line shows that this leader is
+        about to send its snapshot to a follower."""
         if rejected := _REJECTED.search(line):
             self._rejecting = rejected[1]
             self.repeats |= self._rejecting in self._installed

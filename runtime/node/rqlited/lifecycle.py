@@ -1,16 +1,19 @@
 """Runs one rqlited process, from preparing its files to reaping it.
 
-- It starts only once its marker is durable. It is ready only after a strong read has passed, or
-  after its leader has shown that its snapshot lacks no write (:func:`_has_every_write`).
+- The process starts only once the replica's marker file is durable. It is ready only after a strong
+  read has passed, or after its leader has shown that its snapshot lacks no write
+  (:func:`_has_every_write`).
 - Cancellation kills and reaps the process before it propagates.
-- No replica starts on a snapshot that may lack writes, and none of several on a damaged one.
+- No replica starts on a snapshot that may lack writes. Only a database's sole replica may start on
+  one with damaged pages.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.node.rqlited.tls`).
 
 Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
 strong read. Slow polling is the fallback; fast polling would compete with rqlited for the CPU.
 
-An rqlited ends with its node: its stdin is a pipe whose closing makes the kernel kill it.
-Unmonitored, it could miss statements on a full disk, and go on leading."""
+An rqlited ends with its node: its stdin is a pipe whose closing makes the kernel kill it. Without
+the node to monitor it, it could fail to apply statements on a full disk, and still go on
+leading."""
 
 from __future__ import annotations
 
@@ -65,24 +68,30 @@ from runtime.node.rqlited.running import Run
 from runtime.node.rqlited.tls import server_name
 
 _POLL: Final = 0.1
-"""The least seconds between strong reads until a leader is logged. With 20 ms, three members waking
-on a loaded machine took 1.4 times the baseline instead of 1.2."""
+"""The minimum pause in seconds between the strong reads that test whether a starting rqlited is
+ready, until it has logged a leader. With 20 ms, three members waking on a loaded machine took 1.4
+times the baseline instead of 1.2."""
 _POLL_AFTER_LINE: Final = 0.002
-"""The same after rqlited has logged a leader, whose first entry is about to be committed."""
+"""The minimum pause in seconds between those strong reads once rqlited has logged a leader. It is
+short because the leader's first entry is about to be committed."""
 _LONGEST_POLL: Final = 1.0
-_FIRST_ENTRY: Final = 0.1
-"""Seconds that a follower waits for the entry with which its leader has announced itself."""
+_FIRST_ENTRY_TIMEOUT: Final = 0.1
+"""The most seconds that the node waits for a new leader's first entry to appear in the log of a
+starting follower."""
 _POLL_FIRST_ENTRY: Final = 0.005
 _READ_TIMEOUT: Final = 10.0
-"""Seconds for one strong read during a start: a long log may have to be replayed first."""
-_PROGRESS: Final = 0.5
+"""The timeout in seconds of one strong read during a start. It is long because rqlited may have to
+replay a long log first."""
+_PROGRESS_INTERVAL: Final = 0.5
 """Seconds between two checks whether a start has advanced."""
-_LINE: Final = 400
+_MAX_LINE_BYTES: Final = 400
 _CHUNK: Final = 65536
-_LAST_LINES: Final = 0.5
-"""Seconds to read what an ended process left in the pipe."""
+_LAST_LINES_TIMEOUT: Final = 0.5
+"""The most seconds that the node spends on reading the rest of a process's stderr after it has
+exited."""
 _LEADER: Final = re.compile(r"node (?:\(ID=)?([^\s)]+)\)? is now Leader$")
-"""rqlited logs this about itself and about another leader, as soon as it knows it."""
+"""Matches the line that rqlited logs as soon as it learns of a leader, whether that is itself or
+another member. The group is the leader's node id."""
 _NO_LEADER: Final = "Leader is now unknown"
 _OPEN: Final = "node HTTP API available"
 """rqlited logs this line once Raft has started and has a configuration."""
@@ -99,17 +108,18 @@ thread polls every 20 µs. With the default slack of 50 µs that takes a quarter
 of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
 _SNAPSHOT_AT_START: Final = 4
-"""A start that leaves a WAL of this multiple of ``long_log`` takes a snapshot at once."""
+"""If the WAL has this many times ``long_log`` bytes after a start has replayed the log, a snapshot
+is taken before the process is reported as ready."""
 
 Spawn = Callable[[Run, "ProcessConfig", ExitStack], Awaitable[trio.abc.ReceiveStream]]
-"""See :func:`spawn`."""
+"""The type of :func:`spawn`, which creates the process of a run and returns its stderr."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 @frozen
 class ProcessConfig:
-    """What all processes of a node have in common.
+    """The settings and callbacks that are the same for all rqlited processes of a node.
     :class:`runtime.node.rqlited.supervisor.Supervisor` explains the fields."""
 
     binary: Binary
@@ -157,8 +167,11 @@ async def write_directory(
     materialize: bootstrap.Materialize | None,
     on_progress: Callable[[], None],
 ) -> Exit:
-    """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin.
-    ``on_progress`` is called while a large origin is fetched and written."""
+    """Write the directory of a new Raft group's member, without starting a process, and return the
+    outcome as an exit.
+
+    A request to stop the run interrupts only the wait for the initial contents (the origin).
+    ``on_progress`` is called repeatedly while large contents are fetched and written."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
         ended = await _write_directory(run, config, materialize, nursery)
@@ -168,7 +181,7 @@ async def write_directory(
 
 def _last_change(run: Run, config: ProcessConfig) -> int:
     """Return the latest modification time of anything in the replica's directory, its history or
-    its prebuilds, in Unix nanoseconds. Raises OSError."""
+    the files that are built for it in advance, in Unix nanoseconds. Raises OSError."""
     history = config.directories.histories / run.spec.incarnation
     directories = run.files.path, history, config.directories.prebuilt(run.spec.incarnation)
     files = (path for directory in directories for path in directory.rglob("*"))
@@ -181,12 +194,15 @@ async def _write_directory(
     cause: Cause = "killed"
     detail = ""
     try:
-        # A fork or a repaired replica cannot be read before its bootstrap. Its size is unknown, so
-        # it gets only half of the reserve.
+        # A fork or a repaired replica cannot be read before its bootstrap, so a database that needs
+        # the disk's reserve may bootstrap during a shortage. Its size is unknown, so it may use
+        # only half of the reserve.
         reserve = config.reserve
         shortage = reserve.shortage()
-        lent = reserve.is_needed_by(run.spec.incarnation) and 2 * reserve.free() >= reserve.wanted
-        if shortage and not lent:
+        may_use_reserve = (
+            reserve.is_needed_by(run.spec.incarnation) and 2 * reserve.free() >= reserve.wanted
+        )
+        if shortage and not may_use_reserve:
             cause = "disk"
             detail = shortage
         elif others := orphans.running(run.files):
@@ -220,7 +236,7 @@ async def _supervise(
             await _repair_snapshot(run, from_history, on_progress)
         if run.settles_through and config.replay is not None:
             await _settle(run, config, config.replay, on_progress)
-        _admit(run, config, stack)
+        _set_up_access(run, config, stack)
         own_snapshot = snapshot_end(run.files)
         run.sleep_index = _sleep_index(run, own_snapshot)
         try:
@@ -239,13 +255,15 @@ async def _supervise(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run.kill_at_deadline)
             if run.spec.join:
-                nursery.start_soon(_bound_join, run)
+                nursery.start_soon(_enforce_join_timeout, run)
             nursery.start_soon(_await_ready, run, config, on_ready)
-            nursery.start_soon(_monitor_progress, run, on_progress, partial(_written, run.files))
+            nursery.start_soon(
+                _monitor_progress, run, on_progress, partial(_bytes_written, run.files)
+            )
             drained = trio.Event()
-            nursery.start_soon(_drain, run, stderr, config, own_snapshot, drained)
+            nursery.start_soon(_read_stderr, run, stderr, config, own_snapshot, drained)
             await run.process.wait()
-            with trio.move_on_after(_LAST_LINES):
+            with trio.move_on_after(_LAST_LINES_TIMEOUT):
                 await drained.wait()
             nursery.cancel_scope.cancel()
     finally:
@@ -257,7 +275,8 @@ async def _supervise(
             run.guard.close()
             await stderr.aclose()
             if run.unsynced:
-                # Only now is it certain that no power cut has torn an interrupted snapshot.
+                # rqlited has exited during a snapshot, but the machine has not lost power, so that
+                # snapshot is not torn. Sync it, and remove the mark ``unsynced``.
                 with suppress(OSError):
                     async with run.snapshot_lock:
                         await run.sync_snapshot()
@@ -281,7 +300,8 @@ def _exit(run: Run, code: int | None) -> Exit:
 
 
 async def _prepare(run: Run, config: ProcessConfig) -> None:
-    """Make the replica's directory fit for a start. Raises _NotStarted if it must not start."""
+    """Check and prepare the replica's directory for a start. Raises _NotStarted if rqlited must not
+    start on it."""
     spec = run.spec
     files = run.files
     try:
@@ -325,7 +345,8 @@ async def _repair_snapshot(
     on_progress: Callable[[], None],
 ) -> None:
     """Complete an unfinished snapshot, verify a suspect one, and replace it if it is damaged. A
-    stop interrupts that. Raises _NotStarted if the process must not start."""
+    request to stop the run interrupts this work. Raises _NotStarted if the process must not
+    start."""
     failure: _NotStarted | None = None
     compare = None if run.archiver is None else run.archiver.compare
     async with trio.open_nursery() as nursery:
@@ -341,14 +362,16 @@ async def _repair_snapshot(
             if run.spec.replicated or isinstance(damage, LacksWrites):
                 failure = _NotStarted("data_damaged", f"its snapshot is damaged: {damage}")
             else:
-                # The only replica has nobody to pass its damage to, and serves its intact pages.
+                # A database's only replica cannot spread its damage to other members, so it starts,
+                # and serves the pages that are intact.
                 with suppress(OSError):
                     run.files.suspect.unlink()
         except OSError as error:
             failure = _NotStarted("disk", _describe(error))
         nursery.cancel_scope.cancel()
     if failure is not None:
-        # Otherwise the next process of the node would serve reads from the sealed file again.
+        # Delete the seal, or the node would serve reads from this replica's file again after its
+        # next restart.
         with suppress(OSError):
             run.files.seal.unlink()
         raise failure
@@ -357,8 +380,9 @@ async def _repair_snapshot(
 async def _settle(
     run: Run, config: ProcessConfig, replay: verification.Replay, on_progress: Callable[[], None]
 ) -> None:
-    """Run :func:`verification.settle`. The process starts even if that fails, because its file is
-    compared with its log in any case."""
+    """Replay the Raft log without rqlited, to learn which state it really produces
+    (:func:`verification.settle`). A failure is only logged, because the database file is compared
+    with its log after the start in any case."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
         try:
@@ -370,18 +394,22 @@ async def _settle(
 
 
 def _sleep_index(run: Run, own_snapshot: tuple[int, int]) -> int:
-    """Return :attr:`Run.sleep_index`. ``own_snapshot`` is the term and index of its snapshot."""
+    """Return the index of the member's snapshot if its log ends exactly there, as after a
+    hibernation. Return 0 if it does not, or if the member needs a strong read anyway before it is
+    ready. ``own_snapshot`` is the snapshot's term and index."""
     _, index = own_snapshot
-    # A new generation has its first snapshot, and serves only after a strong read (P13).
+    # A member that still has the snapshot from its bootstrap may serve only after a strong read
+    # (P13).
     has_served = index > max(run.spec.index, bootstrap.LOWEST_INDEX)
     if not has_served or not run.spec.replicated or run.spec.join or run.is_behind_history():
         return 0
     return index if raft_log.end_of(run.files) == own_snapshot else 0
 
 
-def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
-    """Write the process's identity and password, and route its Raft connections until ``stack``
-    ends. Raises _NotStarted if it must not start."""
+def _set_up_access(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
+    """Write the files with rqlited's TLS identity and password, and have the relay forward Raft
+    connections to it until ``stack`` is closed. Raises _NotStarted if the process must not
+    start."""
     spec = run.spec
     files = run.files
     try:
@@ -405,11 +433,11 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
     spec = run.spec
     files = run.files
     binary = config.binary
-    left = JOIN_WITHIN - (trio.current_time() - run.began)
+    join_within = JOIN_WITHIN - (trio.current_time() - run.began)
     stdin, lifeline = os.pipe()
     stack.callback(os.close, lifeline)
     try:
-        reading, writing = os.pipe()
+        stderr_reader, stderr_writer = os.pipe()
     except OSError:
         os.close(stdin)
         raise
@@ -419,11 +447,11 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
         with trio.CancelScope(shield=True):
             run.process = process = await confined_start.open_process(
                 confinement(binary, files, spec) if config.confine else None,
-                arguments(binary, spec, config.timers, files.rqlite, files, left),
+                arguments(binary, spec, config.timers, files.rqlite, files, join_within),
                 timer_slack=TIMER_SLACK,
                 stdin=stdin,
                 stdout=subprocess.DEVNULL,
-                stderr=writing,
+                stderr=stderr_writer,
                 env=environment(files.temporary, config.max_memory),
                 # Ctrl-C reaches only the node, which then stops its children in order.
                 start_new_session=True,
@@ -432,17 +460,17 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
             processes.prefer_oom_kill(process.pid)
             priority.lower(process.pid, priority.RQLITED)
     except BaseException:
-        os.close(reading)
+        os.close(stderr_reader)
         raise
     finally:
-        os.close(writing)
+        os.close(stderr_writer)
         os.close(stdin)
-    return trio.lowlevel.FdStream(reading)
+    return trio.lowlevel.FdStream(stderr_reader)
 
 
 def _record_pid(run: Run, config: ProcessConfig) -> None:
-    """Write down which process runs on the directory, so that a later process of this node can end
-    it."""
+    """Record the pid and start time of rqlited in ``run.json``, so that the node can kill the
+    process if it is still there after the node's own restart."""
     assert run.process is not None
     try:
         identity = processes.identity(run.process.pid)
@@ -459,35 +487,36 @@ def _describe(error: OSError) -> str:
 # --- its stderr -----------------------------------------------------------------------------------
 
 
-async def _drain(
+async def _read_stderr(
     run: Run,
     stderr: trio.abc.ReceiveStream,
     config: ProcessConfig,
     own_snapshot: tuple[int, int],
     drained: trio.Event,
 ) -> None:
-    """Read stderr to its end. If nobody read the pipe, rqlited would stop as soon as it is full.
+    """Read rqlited's stderr to its end, act on the lines about leaders, joins and snapshots, and
+    then set ``drained``. If nobody read the pipe, rqlited would block as soon as it is full.
     ``own_snapshot`` is the term and index of the snapshot with which the process has started."""
 
     def on_line(line: bytes) -> None:
-        text = line[:_LINE].decode(errors="replace").rstrip()
+        text = line[:_MAX_LINE_BYTES].decode(errors="replace").rstrip()
         run.stderr_tail.append(text)
-        sends = run.installs.note(text)
-        if sends or (_RESTORE in text and snapshot_end(run.files) != own_snapshot):
+        sends_snapshot = run.installs.note(text)
+        if sends_snapshot or (_RESTORE in text and snapshot_end(run.files) != own_snapshot):
             verification.mark(run.files)
         if _RESTORED in text:
             run.watch_files()
         leader = run.leader
-        if named := _LEADER.search(text):
-            leader = named[1]
+        if leader_match := _LEADER.search(text):
+            leader = leader_match[1]
             run.leader_logged.set()
         elif text.endswith(_NO_LEADER) or (leader is None and _OPEN in text):
             leader = ""
-        if named or _JOINED in line:
+        if leader_match or _JOINED in line:
             run.joined.set()
         if config.on_line is not None:
             config.on_line(run.spec.incarnation, text)
-        if leader is not None and (named or leader != run.leader):
+        if leader is not None and (leader_match or leader != run.leader):
             _note_leader(run, config, leader)
 
     rest = b""
@@ -515,34 +544,35 @@ def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
 
 
 async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Ready], None]) -> None:
-    """Report that the process is ready, and from then on whether it is in use."""
+    """Wait until rqlited is ready to serve, and call ``on_ready``. From then on, report to
+    ``config.on_usage`` whenever the process becomes used or unused."""
     assert run.process is not None
     spec = run.spec
     files = run.files
-    shortest = _POLL
+    shortest_pause = _POLL
     waiting_since = trio.current_time()
     with trio.move_on_after(_POLL):
         await run.leader_logged.wait()
     while (state := await _ready_state(run)) is None:
         # Back off, because the reads take CPU time from a start that is slow already.
-        pause = max(shortest, (trio.current_time() - waiting_since) / 2)
+        pause = max(shortest_pause, (trio.current_time() - waiting_since) / 2)
         with trio.move_on_after(min(pause, _LONGEST_POLL)):
             await run.leader_logged.wait()
         if run.leader_logged.is_set():
             run.leader_logged = trio.Event()
-            shortest = _POLL_AFTER_LINE
+            shortest_pause = _POLL_AFTER_LINE
             waiting_since = trio.current_time()
     store, batches = state
     run.watch_files()
-    # The kernel does not change the priority of a thread that is just being created, and Go creates
-    # several in the moment after the spawn.
+    # Lower the priority of all threads again. The first attempt misses a thread that is just being
+    # created, and Go creates several in the moment after the spawn.
     priority.lower_each(run.process.pid, priority.RQLITED)
     if store.leader_id and not run.leader:
         # rqlited does not log a leader that it learns of in the very moment in which Raft starts.
         _note_leader(run, config, store.leader_id)
     if files.wal_bytes >= _SNAPSHOT_AT_START * config.long_log:
-        # Take the snapshot now, while nobody reads yet. Later it may take long to find such a
-        # moment.
+        # Take the snapshot now, while no client is reading yet. A snapshot has to wait for readers,
+        # so later it may be delayed for a long time.
         await run.snapshot(_READ_TIMEOUT)
     run.raft_bytes_at_snapshot = files.raft_log_bytes
     run.ready = True
@@ -553,10 +583,10 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
 
 
 async def _ready_state(run: Run) -> tuple[Store, int] | None:
-    """Return the state of rqlited's store and the leader's count of batches if the member is ready,
-    and None otherwise. It is ready when a strong read has passed, or if it needs none. A joining
-    member must also appear in the Raft configuration with its address, because it may lead its
-    group before that is the case."""
+    """If the member is ready, return its view of its Raft group and the number of write batches
+    that the leader has applied (0 if no read was needed). Otherwise return None. It is ready when a
+    strong read has passed, or if it needs none. A joining member must also appear in the Raft
+    configuration with its address, because it may lead its group before that is the case."""
     if run.leader is None:
         return None  # Raft has not started, so the read would fail.
     try:
@@ -565,9 +595,9 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
         await run.sync_received()
     except (RqliteError, OSError):
         return None
-    known = store.addresses if run.spec.votes else store.copying
-    arrived = not run.spec.join or known.get(run.spec.node_id) == run.spec.raft_address
-    return (store, batches) if arrived else None
+    addresses = store.addresses if run.spec.votes else store.copying
+    has_joined = not run.spec.join or addresses.get(run.spec.node_id) == run.spec.raft_address
+    return (store, batches) if has_joined else None
 
 
 async def _has_every_write(run: Run) -> bool:
@@ -582,12 +612,12 @@ async def _has_every_write(run: Run) -> bool:
     first = run.sleep_index + 1
     entries: list[boltdb.Entry] = []
 
-    def read() -> list[boltdb.Entry]:
+    def read_new_entries() -> list[boltdb.Entry]:
         return [*boltdb.between(run.files.raft_log, first, first + raft_log.BATCH - 1)]
 
     # rqlited logs its leader before it stores the entries of that leader's request.
-    with trio.move_on_after(_FIRST_ENTRY), suppress(boltdb.Unreadable):
-        while not (entries := await threads.run(read, abandon_on_cancel=True)):  # noqa: ASYNC110
+    with trio.move_on_after(_FIRST_ENTRY_TIMEOUT), suppress(boltdb.Unreadable):
+        while not (entries := await threads.run(read_new_entries, abandon_on_cancel=True)):  # noqa: ASYNC110
             await trio.sleep(_POLL_FIRST_ENTRY)
     if not 0 < len(entries) < raft_log.BATCH or entries[0].index != first:
         return False
@@ -595,11 +625,12 @@ async def _has_every_write(run: Run) -> bool:
 
 
 def _changes_replica(entry: boltdb.Entry) -> bool:
-    """Return whether this entry is or was a write, or changes the members."""
+    """Return whether this log entry is a write, a write that has been erased, or a change of the
+    Raft configuration."""
     return entry.write() is not None or entry.is_erased() or entry.is_configuration()
 
 
-def _written(files: ReplicaFiles) -> int:
+def _bytes_written(files: ReplicaFiles) -> int:
     """Return a byte count that keeps changing while a start makes progress. Raises OSError."""
     return files.restored_bytes + incoming_bytes(files)
 
@@ -612,7 +643,7 @@ async def _monitor_progress(
     is the only sign of progress."""
     before = 0
     while True:
-        await trio.sleep(_PROGRESS)
+        await trio.sleep(_PROGRESS_INTERVAL)
         if run.ready:
             return
         with suppress(OSError):
@@ -623,10 +654,12 @@ async def _monitor_progress(
                 on_progress()
 
 
-async def _bound_join(run: Run) -> None:
-    """Bound the time of a join (P52). rqlited bounds only the number of its attempts, and one
-    attempt at an unresponsive peer takes half a minute. A member that has data joins only after it
-    has restored its snapshot, so its time counts from then."""
+async def _enforce_join_timeout(run: Run) -> None:
+    """Kill the process if it has not joined its Raft group within ``JOIN_WITHIN`` seconds (P52).
+
+    rqlited limits only the number of its attempts, and one attempt at an unresponsive peer takes
+    half a minute. A member that has data joins only after it has restored its snapshot, so the time
+    counts from the last progress of its start."""
     while (deadline := max(run.began, run.progressed) + JOIN_WITHIN) > trio.current_time():
         with trio.move_on_at(deadline):
             await run.joined.wait()

@@ -1,7 +1,7 @@
 """The values that the supervisor reports about an rqlited: ready, probed, snapshotted, exited.
 
-Counters exclude the node's own probes. An exit is reduced to one of a few causes, because the
-engine's next step depends on it and operators see it (R61)."""
+An exit is reduced to one of a few causes, because the engine's next step depends on it and
+operators see it (R61)."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from protocol.inputs import Cause
 
 
 class OriginMissing(Exception):
-    """Nobody has supplied the origin. The text is one line with the cause."""
+    """Raised if the contents from which a replica or its snapshot is to be built cannot be obtained
+    from history. The message is one line with the cause."""
 
 
 @frozen
 class Ready:
-    """A process is ready, because a strong read has passed, or a follower has needed none. The
-    leader answers a follower's read, so only ``applied_index`` shows whether the follower has
-    caught up."""
+    """Reports that an rqlited is ready to serve: a strong read through it has succeeded, or it is a
+    follower that needed none. A follower forwards that read to its leader, so only
+    ``applied_index`` shows whether the follower itself has caught up."""
 
     http_url: str = field(repr=False)
     """rqlited's URL. It includes the password, so it must not be logged."""
@@ -34,13 +35,14 @@ class Ready:
     leader: bool
     pid: int
     batches: int
-    """How many batches the leader had when it answered the read. It is 0 if there was no read,
-    because the follower's snapshot has them all."""
+    """How many write batches the leader had applied when it answered the strong read. It is 0 if no
+    such read was needed, because this follower's snapshot has all writes."""
 
 
 @frozen
 class Probe:
-    """The answer to one probe."""
+    """The result of requesting an rqlited's applied index and Raft state. If ``ok`` is false, only
+    ``error`` is meaningful."""
 
     ok: bool
     applied_index: int = 0
@@ -53,7 +55,8 @@ class Probe:
 
 @frozen
 class Reached:
-    """The result of a snapshot or of a removal of voters, with the index that it has reached."""
+    """The result of a snapshot or of a removal of voters: the member's applied index afterwards if
+    it is ``ok``, and otherwise an error message."""
 
     ok: bool
     applied_index: int = 0
@@ -61,6 +64,7 @@ class Reached:
 
 
 DETAIL: Final = 500
+"""The most characters in :attr:`Exit.detail`."""
 _TAIL_LINES: Final = 3
 _PORT: Final = re.compile(r"address already in use")
 _DISK: Final = re.compile(
@@ -73,18 +77,20 @@ _DISK: Final = re.compile(
 
 @frozen
 class Exit:
-    """The end of a run."""
+    """Reports how a run of rqlited has ended, or why its process was never started."""
 
     run: int
     code: int | None
     """The exit status. It is the negated signal number if a signal ended the process, and None if
     no process was started."""
     cause: Cause
-    """``stopped``: exit 0 after our SIGTERM. ``killed``: a SIGKILL, from this node or another
-    process, or a SIGTERM before rqlited could handle it. ``data_foreign``: another major of rqlite
-    wrote the data. ``bootstrapped`` and ``origin_missing`` end a bootstrap."""
+    """Why the run has ended. Among the causes, ``stopped`` is the exit status 0 after this node's
+    SIGTERM. ``killed`` is a SIGKILL from anybody, or a SIGTERM before rqlited could handle it.
+    ``data_foreign`` means that another major version of rqlite wrote the data. ``bootstrapped`` and
+    ``origin_missing`` are outcomes of a bootstrap."""
     detail: str
-    """The last lines of stderr, bounded."""
+    """An explanation for the operator, such as the last lines of stderr. It has at most
+    :data:`DETAIL` characters."""
     wal_empty: bool
     """Whether the process left an empty write-ahead log, which a seal requires (P34)."""
 

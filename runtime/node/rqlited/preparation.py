@@ -1,9 +1,9 @@
 """Prepares the files, the command line and the environment for one start of rqlited.
 
-- A directory without marker and Raft state never starts by itself (P54), and one that another
-  major of rqlite has written is not touched.
-- No rqlited founds a group. It would whenever its log is blank and it has nobody to
-  join, and that empty group may displace the real one.
+- rqlited is never restarted on a directory that lacks its marker file or its Raft state (P54). A
+  directory that another major version of rqlite has written is not touched.
+- No rqlited is allowed to found a new Raft group. It would do so whenever its log is blank and it
+  has nobody to join, and that empty group may displace the real one.
 - The Raft port always uses TLS with the database's own identity, and the HTTP port requires
   the database's own password.
 
@@ -35,11 +35,13 @@ from runtime.node.rqlited.outcomes import Cause
 JOIN_INTERVAL: Final = 0.01
 """Seconds between two attempts to join."""
 JOIN_WITHIN: Final = 10.0
-"""Seconds that a start has to join: no member tries for ever (P52)."""
+"""The seconds within which a starting member must have joined its Raft group, so that no member
+tries for ever (P52)."""
 
 NEVER: Final = 10**12
-"""Log entries before rqlited takes a snapshot by itself. It would take one at any moment, also
-during a read that is long enough to make it fail. So only the node triggers snapshots (P36)."""
+"""The number of log entries after which rqlited would take a snapshot by itself. It is too high
+ever to be reached, so that only the node triggers snapshots (P36). rqlited would take one at any
+moment, even during a read that is long enough to make it fail."""
 
 NO_GROUP: Final = 1000
 """The value of ``-bootstrap-expect`` for a member that must wait. It never finds this many members,
@@ -56,35 +58,37 @@ log = structlog.stdlib.get_logger("node")
 
 
 class DataMissing(Exception):
-    """A restart without marker or Raft state. The replica must join, and never starts as it is
-    (P54)."""
+    """Raised if a replica that is to be restarted has lost its marker file or its Raft state. It
+    must not start as it is, and has to join its group as a new member (P54)."""
 
     cause: ClassVar[Cause] = "data_missing"
 
 
 class DataForeign(DataMissing):
-    """Another major of rqlite has written this directory. Ours would not notice, and would continue
-    from an older state."""
+    """Raised if another major version of rqlite has written the replica's directory. rqlite 8 would
+    not notice that, and would continue from an older state."""
 
     cause = "data_foreign"
 
 
 TEN_YEARS: Final = 10 * 365 * 86400.0
-"""Seconds after which Raft's timers expire on a node. They never do, because the engine starts all
-elections, and so that a paused leader stays the leader (:mod:`protocol.replica.election`)."""
+"""The length of Raft's timers in seconds, which is so long that they never expire. The engine
+starts all elections itself, and a paused leader has to stay the leader
+(:mod:`protocol.replica.election`)."""
 
 
 @frozen
 class Timers:
-    """Raft's timers in seconds, for the whole life of a process. Only an rqlited without an engine
-    needs short ones. The election timeout equals the heartbeat timeout. rqlite demands
-    election ≥ heartbeat ≥ lease ≥ 5 ms."""
+    """Raft's timeouts in seconds, which are fixed when a process starts. Only an rqlited whose
+    elections no engine starts needs short ones. The election timeout equals the heartbeat timeout.
+    rqlite requires election ≥ heartbeat ≥ lease ≥ 5 ms."""
 
     heartbeat: float = field(default=TEN_YEARS, validator=validators.ge(0.005))
 
     @property
     def lease(self) -> float:
-        """A leader steps down when it has not reached a majority for so long."""
+        """Raft's leader lease in seconds. A leader steps down when it has not reached a majority
+        for this long."""
         return min(self.heartbeat, max(0.25, 0.4 * self.heartbeat))
 
 
@@ -93,28 +97,33 @@ class StartSpec:
     """Everything that one start of an rqlited needs to know."""
 
     name: str
-    """The internal name."""
+    """The database's internal name, ``<app>_<name>``, which is also the name of its directory."""
     incarnation: str
     run: int
-    """The caller's number for this run."""
+    """The number by which the caller identifies this start of rqlited. It is reported back in the
+    exit."""
     node_id: str
     http_port: int
     raft_port: int
     """The HTTP port and the Raft port are both on loopback. A ``bootstrap`` uses neither."""
     advertised: str = ""
-    """The node's Raft address, as ``host:port``. If it is empty, the process is reached at its own
-    port, as in benchmarks and salvage."""
+    """The Raft address that is advertised to other members, as ``host:port``. It is that of the
+    node's relay. If it is empty, the process advertises its own port, as in benchmarks and
+    salvage."""
     mode: Literal["bootstrap", "join", "restart"] = "restart"
-    """``bootstrap`` only writes the directory (:mod:`runtime.node.rqlited.bootstrap`), ``join``
-    makes an empty one and joins a group, ``restart`` uses what is there."""
+    """``bootstrap`` writes the directory of a new Raft group's member, and starts no process
+    (:mod:`runtime.node.rqlited.bootstrap`). ``join`` starts rqlited on an empty directory to join
+    an existing group. ``restart`` starts it on the existing files."""
     generation: int = 1
     index: int = 1
     voters: tuple[tuple[str, str], ...] = ()
-    """For ``bootstrap``: the Raft index of the first snapshot, and its (node id, address) pairs."""
+    """A ``bootstrap`` gives the first snapshot the Raft index ``index``, and these voters, as pairs
+    of node id and Raft address."""
     join: tuple[str, ...] = ()
-    """Raft addresses of members to join. On a restart, they may not know this member yet."""
+    """The Raft addresses of the members that rqlited asks to add it to their group. A ``restart``
+    may have some too, if the group may not know this member yet."""
     sources: tuple[str, ...] = ()
-    """The peers of the other members."""
+    """The peer ids of the other nodes that have a replica of this database."""
     votes: bool = True
     """If false, the member joins as a non-voter, in order to catch up."""
     incomplete: bool = False
@@ -126,7 +135,7 @@ class StartSpec:
 
     @property
     def raft_address(self) -> str:
-        """Where the other members reach it."""
+        """The ``host:port`` at which the other members reach this rqlited."""
         return self.advertised or f"{LOOPBACK}:{self.raft_port}"
 
     @property
@@ -142,15 +151,17 @@ class StartSpec:
 
 
 def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
-    """Prepare the files for this start. If a ``join`` finds other data, it sets
-    it aside. The caller still has to call
-    :func:`runtime.common.machine.directories.make_durable` for the marker. Raises
-    :class:`DataMissing`, OSError (disk), ValueError (names)."""
+    """Check and prepare the replica's directory for this start, and return its paths.
+
+    A ``join`` sets aside any data that is not this member's, and creates a new directory. The
+    caller still has to make its marker file durable with
+    :func:`runtime.common.machine.directories.make_durable`. Raises :class:`DataMissing`, OSError if
+    the disk fails, and ValueError for an invalid name."""
     files = directories.replica(spec.name, spec.incarnation)
     if any(files.rqlite.joinpath(name).exists() for name in FOREIGN):
         raise DataForeign(
-            "rqlite 9 or 10 has written to this database, only 8 works here, and "
-            "nothing was touched; to have the data, "
+            "rqlite 9 or 10 has written to this database, but only 8 works here, so "
+            "nothing was touched; to recover the data, "
             f"run the rqlited that wrote it on a copy of {files.rqlite} (with the "
             "-node-id that the file marker beside it "
             "names), save its /db/backup, and `torpor import` that into a new database"
@@ -161,7 +172,8 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
                 f"{files.path} has no intact marker and Raft state of {spec.node_id}: "
                 "it does not start by itself"
             )
-        # This runs on the event loop. The group that this member joins has the data.
+        # The move is not synced, because that would block the event loop. Losing the old files is
+        # harmless, since the group that this member joins has the data.
         directories.set_aside(files, durable=False)
         directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     if repaired := repair(files):
@@ -177,12 +189,13 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
 
 
 def identify(files: ReplicaFiles, spec: StartSpec, secret: bytes) -> None:
-    """Write the TLS identity of this start, unless the file has it. Raises OSError."""
+    """Write the database's TLS key and certificate to the replica's PEM file, unless that already
+    has them. ``secret`` is the cluster secret. Raises OSError."""
     identity = database_tls.derive(secret, spec.incarnation, spec.generation)
     with suppress(FileNotFoundError):
         if files.tls.read_bytes() == identity:
             return
-    # A loss costs nothing, because each start compares the file and writes it again.
+    # The file needs no sync, because each start checks it, and writes it again if necessary.
     write_atomic(files.tls, identity, durable=False, private=True)
 
 
@@ -196,18 +209,19 @@ def arguments(
 ) -> list[str]:
     """Return rqlited's command line. ``secrets`` has the paths of the TLS identity and the
     password. Benchmarks and salvage pass None, to run without either. ``join_within`` is in
-    seconds. The directory comes last, since an orphan without a record is recognised by it."""
+    seconds. The directory is the last argument, because :mod:`runtime.node.rqlited.orphans` looks
+    for it there to recognize a process that was left behind."""
     http = f"{LOOPBACK}:{spec.http_port}"
     raft = spec.raft_address
     # Nobody connects to the advertised HTTP address. Responses name it, and so show which member
     # gave them. A loopback address would not do, because members on different machines could have
     # the same one.
-    named = f"{raft.rpartition(':')[0]}:{spec.http_port}"
+    advertised_http = f"{raft.rpartition(':')[0]}:{spec.http_port}"
     timeout = _duration(timers.heartbeat)
     flags = {
         "node-id": spec.node_id,
         "http-addr": http,
-        "http-adv-addr": named,
+        "http-adv-addr": advertised_http,
         "raft-addr": f"{LOOPBACK}:{spec.raft_port}",
         "raft-adv-addr": raft,
         "raft-shutdown-stepdown": "false",
@@ -216,7 +230,8 @@ def arguments(
         "raft-leader-lease-timeout": _duration(timers.lease),
         "raft-snap": str(NEVER),
         "raft-snap-wal-size": "0",
-        # Otherwise an idle process would wake up to see whether one of those limits is reached.
+        # With the default interval, an idle process would keep waking up to check whether a
+        # snapshot is due.
         "raft-snap-int": _duration(TEN_YEARS),
     }
     if secrets is not None:
@@ -256,7 +271,9 @@ def environment(temporary: Path | None = None, max_memory: int = 0) -> dict[str,
     """Return the environment of an rqlited: a few inherited variables, the directory for its
     temporary files, which contain rows, and its memory limit in bytes, if it has one."""
     inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
-    where = {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
+    temporary_directories = (
+        {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
+    )
     # Go otherwise collects garbage only when its heap has doubled, which may be beyond the limit.
     memory = {"GOMEMLIMIT": str(max_memory * 3 // 4)} if max_memory else {}
-    return inherited | where | memory
+    return inherited | temporary_directories | memory

@@ -4,8 +4,9 @@ A configuration change is attempted only while a majority of the remaining membe
 otherwise the group might never elect a leader again (P51). Reachable means that the member's
 rqlited responds to a request. A handshake would show only that its node's relay runs.
 
-A dead member is removed before its replacement joins. So are voters that no record names (P52), and
-a non-voter that has caught up, since rqlite does not promote a known member.
+A dead member is removed before its replacement joins. Voters that the database's record does not
+name are removed too (P52). So is a non-voter that has caught up, because rqlite gives it a vote
+only if it joins anew.
 
 rqlited has no API for elections, but accepts Raft's own RPCs at its Raft port. That interface is
 private to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it."""
@@ -34,11 +35,12 @@ from runtime.node.rqlited.running import Run, disconnect
 from runtime.node.rqlited.tls import server_name
 
 _RESPONSE_TIMEOUT: Final = limits.RAFT_PORT_TIMEOUT / limits.SECOND
-"""Seconds to wait for one member's response. Where an expiry causes work, the engine passes a
-timeout that grows with the node's lag."""
+"""The default timeout in seconds for one member's response. Where an expiry would cause work, the
+engine passes its own timeout, which grows while the node is overloaded."""
 _RAFT: Final = b"\x01"
 _CLUSTER_SERVICE: Final = b"\x02"
-"""The first byte of a connection to rqlited's Raft port selects one of these two."""
+"""The first byte of a connection to rqlited's Raft port selects the protocol: Raft's own RPCs, or
+rqlite's cluster service, through which followers forward requests."""
 _NODE_URL: Final = integer(1, 1)
 """A command of the cluster service that changes nothing: GET_NODE_API_URL."""
 _WEAK_READ: Final = integer(1, 3) + delimited(
@@ -50,12 +52,12 @@ _ERROR: Final = b"\x0a"
 _APPEND_ENTRIES: Final = b"\x00"
 _REQUEST_VOTE: Final = b"\x01"
 _TIMEOUT_NOW: Final = b"\x03"
-"""These are the types of Raft's RPCs."""
-_BROKEN: Final = (OSError, trio.BrokenResourceError, msgspec.DecodeError)
-_STEPS: Final = 8
+"""The first byte of a Raft RPC, which gives its type: AppendEntries, RequestVote or TimeoutNow."""
+_CONNECTION_ERRORS: Final = (OSError, trio.BrokenResourceError, msgspec.DecodeError)
+_SLEEP_STEPS: Final = 8
 _BUSY_AFTER: Final = 0.25
-"""The share of its timeout after which a follower that has not reported its log is asked whether it
-is there."""
+"""If a follower has not responded to a Raft RPC after this fraction of the timeout, the node also
+sends a request to its cluster service, to tell a busy follower from an unreachable one."""
 _POLL: Final = 0.05
 
 
@@ -69,7 +71,7 @@ async def await_quorum(addresses: Sequence[str], identity: Path, name: str, with
     Args:
         addresses: The Raft addresses of all other members, as ``host:port``.
         identity: The PEM file with the database's TLS identity.
-        name: Its TLS server name.
+        name: The database's TLS server name.
         within: Timeout in seconds.
 
     Raises:
@@ -93,8 +95,8 @@ async def await_quorum(addresses: Sequence[str], identity: Path, name: str, with
     if len(reached) >= needed:
         return
     raise TooFewMembers(
-        f"{len(reached)} of the {len(addresses)} other members listen, and a change of their "
-        f"Raft group takes {needed}"
+        f"{len(reached)} of the {len(addresses)} other members respond, but changing their "
+        f"Raft group needs {needed}"
     )
 
 
@@ -107,8 +109,8 @@ def client_context(identity: Path) -> ssl.SSLContext:
 
 
 def _context_of(run: Run) -> ssl.SSLContext:
-    """Return the :func:`client_context` of a run. It is kept, because making one takes as long as a
-    handshake. Raises OSError."""
+    """Return the TLS context for connections to the members of this run's database. It is cached in
+    the run, because creating one takes as long as a handshake. Raises OSError."""
     if run.tls_context is None:
         run.tls_context = client_context(run.files.tls)
     return run.tls_context
@@ -120,7 +122,8 @@ Stream = trio.SSLStream[trio.SocketStream]
 
 
 async def _connect(address: str, context: ssl.SSLContext, name: str, service: bytes) -> Stream:
-    """Connect to one service of the rqlited at this Raft address. Raises one of ``_BROKEN``."""
+    """Connect to one service of the rqlited at this Raft address. Raises one of
+    ``_CONNECTION_ERRORS``."""
     host, _, port = address.rpartition(":")
     plain = await trio.open_tcp_stream(host.strip("[]"), int(port))
     stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
@@ -157,24 +160,27 @@ async def _command(stream: Stream, command: bytes) -> bytes:
 
 
 async def _rpc(stream: Stream, kind: bytes, **fields: object) -> dict[str, msgspec.Raw]:
-    """Send one RPC of Raft, and return its response. rqlited writes that in one piece: an error,
-    which is an empty string of one byte, and then the fields."""
+    """Send one Raft RPC of the type ``kind``, and return the fields of its response. rqlited writes
+    a response in one piece: first an error text, which takes one byte if it is empty, and then the
+    fields."""
     await stream.send_all(kind + msgspec.msgpack.encode({"ProtocolVersion": 3, **fields}))
     response = await _receive(stream)
     return msgspec.msgpack.decode(response[1:], type=dict[str, msgspec.Raw])
 
 
 async def _term_and_index(stream: Stream) -> tuple[int, int]:
-    """Return a member's current term, and the index of its last entry. It reports both when it
-    rejects entries of the term 0. Its state does not change, unless it is still in that term."""
+    """Return the current term and the last log index of the member at the other end of ``stream``.
+    It reports both when it rejects an AppendEntries of the term 0. That does not change its state,
+    unless it is still in the term 0 itself."""
     response = await _rpc(stream, _APPEND_ENTRIES, Term=0)
     term, index = (msgspec.msgpack.decode(response[name], type=int) for name in ("Term", "LastLog"))
     return term, index
 
 
 async def _raise_term(stream: Stream) -> None:
-    """Make a member a follower without a leader, in its next term. It adopts the term of any
-    ``RequestVote``, but gives no vote to a candidate without a log."""
+    """Make the member at the other end of ``stream`` advance to its next term, as a follower
+    without a leader. This sends a ``RequestVote`` with an empty log: the member adopts its term,
+    but refuses the vote."""
     term, _ = await _term_and_index(stream)
     await _rpc(stream, _REQUEST_VOTE, Term=term + 1, LeadershipTransfer=True)
 
@@ -182,8 +188,9 @@ async def _raise_term(stream: Stream) -> None:
 async def responds(
     address: str, context: ssl.SSLContext, name: str, within: float = _RESPONSE_TIMEOUT
 ) -> bool:
-    """Whether the database's rqlited at this Raft address responds within so many seconds."""
-    with trio.move_on_after(within), suppress(*_BROKEN):
+    """Return whether the rqlited at this Raft address responds to a harmless request within
+    ``within`` seconds. ``name`` is the database's TLS server name."""
+    with trio.move_on_after(within), suppress(*_CONNECTION_ERRORS):
         stream = await _connect(address, context, name, _CLUSTER_SERVICE)
         try:
             await _command(stream, _NODE_URL)
@@ -197,7 +204,7 @@ async def _leads(run: Run, address: str) -> bool | None:
     """Return whether the member at this Raft address believes that it leads, or None if it does not
     respond. A paused leader is resumed by this, as by any request."""
     login = delimited(4, delimited(1, USER.encode()), delimited(2, run.http.password.encode()))
-    with suppress(*_BROKEN):
+    with suppress(*_CONNECTION_ERRORS):
         async with _connected(run, address, _CLUSTER_SERVICE) as stream:
             # The error is "not leader", or "store not open" while a start restores its snapshot.
             return not (await _command(stream, _WEAK_READ + login)).startswith(_ERROR)
@@ -212,11 +219,14 @@ def _own_address(run: Run) -> str:
 
 
 async def campaign(run: Run, deadline: float, leaders_seen: int) -> bool:
-    """Make this rqlited start an election, unless it has reported a leader more than
-    ``leaders_seen`` times, or ``deadline`` (trio's clock) passes. Returns whether the request was
-    sent. A slow rqlited acts on it even if it has not responded by the deadline."""
+    """Make this rqlited start an election, by sending it Raft's ``TimeoutNow``, and return whether
+    that was sent.
+
+    It is not sent after ``deadline`` (on trio's clock), nor if rqlited has learned of a leader
+    since the caller's decision, so that ``run.leaders_seen`` exceeds ``leaders_seen``. A slow
+    rqlited acts on the request even if it has not responded by the deadline."""
     is_sent = False
-    with trio.move_on_at(deadline), suppress(*_BROKEN), run.usage.request(changes=True):
+    with trio.move_on_at(deadline), suppress(*_CONNECTION_ERRORS), run.usage.request(changes=True):
         async with _connected(run, _own_address(run), _RAFT) as stream:
             if run.has_campaigned and run.leaders_seen == leaders_seen:
                 # A candidate ignores TimeoutNow. One that has lost stays a candidate for the rest
@@ -232,20 +242,21 @@ async def campaign(run: Run, deadline: float, leaders_seen: int) -> bool:
 async def have_voted(run: Run, addresses: Sequence[str]) -> bool:
     """Return whether this candidate can expect no further vote from the members at these Raft
     addresses. Raft handles one RPC at a time, so a member that reports the candidate's term has
-    already given or refused its vote. A closed port means no vote, unlike a slow one."""
+    already given or refused its vote. A failed connection also makes the result True, whereas a
+    timeout makes it False."""
     with trio.move_on_after(_RESPONSE_TIMEOUT):
         try:
-            terms = [(await _report_of(run, address))[0] for address in addresses]
+            terms = [(await _request_term_and_index(run, address))[0] for address in addresses]
             return bool(terms) and min(terms) >= await _own_term(run)
-        except _BROKEN:
+        except _CONNECTION_ERRORS:
             return True
     return False
 
 
 async def step_down(run: Run, within: float = _RESPONSE_TIMEOUT, address: str = "") -> bool:
-    """Make the member at this Raft address, by default this one, a follower without a leader in its
-    next term. Returns whether it has confirmed that within so many seconds."""
-    with trio.move_on_after(within), suppress(*_BROKEN), run.usage.request(changes=True):
+    """Make the member at this Raft address, by default the run's own rqlited, a follower without a
+    leader in its next term. Returns whether it has confirmed that within ``within`` seconds."""
+    with trio.move_on_after(within), suppress(*_CONNECTION_ERRORS), run.usage.request(changes=True):
         async with _connected(run, address or _own_address(run), _RAFT) as stream:
             await _raise_term(stream)
             return True
@@ -253,7 +264,9 @@ async def step_down(run: Run, within: float = _RESPONSE_TIMEOUT, address: str = 
 
 
 async def depose(run: Run, addresses: Sequence[str], needed: int, within: float) -> bool:
-    """Run a :class:`protocol.effects.Depose`, and return whether it has succeeded."""
+    """If at least ``needed`` of the members at these Raft addresses respond, and none of them
+    leads, make those members and this one step down into their next terms. Returns whether that has
+    succeeded (:class:`protocol.effects.Depose`)."""
     leads: dict[str, bool] = {}
 
     async def check(address: str) -> None:
@@ -271,12 +284,15 @@ async def depose(run: Run, addresses: Sequence[str], needed: int, within: float)
 
 
 async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:
-    """Return whether the member at ``address`` says within so many seconds that it leads. False
-    comes only after the whole time, even if connections are refused, since its relay may be
-    restarting. By then this member's promise to it has ended."""
+    """Return whether the member at the Raft address ``address`` confirms within ``seconds`` that it
+    is the leader.
+
+    False is returned only after the whole time, even if connections are refused, since that
+    member's relay may be restarting. By then this member's promise to support the leader's lease
+    has ended."""
     confirmed = False
 
-    async def ask(scope: trio.CancelScope) -> None:
+    async def request_confirmation(scope: trio.CancelScope) -> None:
         nonlocal confirmed
         # Try only twice. Each try is a TLS handshake, and when a node stops, the followers of all
         # its databases check at once. More tries would delay the pre-votes that they wait for.
@@ -288,16 +304,17 @@ async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:
         scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask, nursery.cancel_scope)
+        nursery.start_soon(request_confirmation, nursery.cancel_scope)
         await _sleep_in_steps(seconds)
         nursery.cancel_scope.cancel()
     return confirmed
 
 
 async def _sleep_in_steps(seconds: float) -> None:
-    """Sleep so that a time in which this process does not run hardly counts."""
-    for _ in range(_STEPS):
-        await trio.sleep(seconds / _STEPS)
+    """Sleep for ``seconds`` in several short steps. If this process is suspended meanwhile, that
+    uses up only one step, and not the whole time."""
+    for _ in range(_SLEEP_STEPS):
+        await trio.sleep(seconds / _SLEEP_STEPS)
 
 
 # --- a leader's followers -------------------------------------------------------------------------
@@ -306,16 +323,18 @@ async def _sleep_in_steps(seconds: float) -> None:
 async def check_followers(
     run: Run, addresses: Sequence[str], within: float = _RESPONSE_TIMEOUT
 ) -> tuple[FollowerState, ...]:
-    """Run a :class:`protocol.effects.CheckFollowers`. This takes up to 1.25 times ``within``
-    seconds."""
+    """Compare the term and last index of the follower at each of these Raft addresses with this
+    leader's log, and return the followers' states in the same order
+    (:class:`protocol.effects.CheckFollowers`). This takes up to 1.25 times ``within`` seconds."""
     term, index = await threads.run(raft_log.end_of, run.files, abandon_on_cancel=True)
     states: dict[str, FollowerState] = dict.fromkeys(addresses, "unreachable")
     pending = set(addresses)
 
     async def compare(address: str, scope: trio.CancelScope) -> None:
-        with suppress(*_BROKEN):
-            their_term, their_index = await _report_of(run, address)
-            # The log's last entry has the leader's term, as soon as that has stored its first one.
+        with suppress(*_CONNECTION_ERRORS):
+            their_term, their_index = await _request_term_and_index(run, address)
+            # ``term`` is that of the last entry in the leader's log, which is older than the
+            # leader's own term until it has stored its first entry. So ask the leader too.
             if their_term > term and their_term > await _own_term(run):
                 states[address] = "later term"
             elif their_term == term and their_index >= index:
@@ -350,9 +369,10 @@ async def _own_term(run: Run) -> int:
             return term
 
 
-async def _report_of(run: Run, address: str) -> tuple[int, int]:
-    """Return :func:`_term_and_index` of a follower. The connection is kept for the next check,
-    because its two handshakes cost ten times as much as the request. Raises one of ``_BROKEN``."""
+async def _request_term_and_index(run: Run, address: str) -> tuple[int, int]:
+    """Return the current term and the last log index of the member at this Raft address. A leader
+    keeps the connection for the next check, because its two handshakes cost ten times as much as
+    the request. Raises one of ``_CONNECTION_ERRORS``."""
 
     async def request(stream: Stream) -> tuple[int, int]:
         try:
@@ -364,7 +384,7 @@ async def _report_of(run: Run, address: str) -> tuple[int, int]:
         return report
 
     if (kept := run.connections.pop(address, None)) is not None:
-        with suppress(*_BROKEN):  # The follower may have restarted since.
+        with suppress(*_CONNECTION_ERRORS):  # The follower may have restarted since.
             return await request(kept)
     name = server_name(run.spec.incarnation)
     return await request(await _connect(address, _context_of(run), name, _RAFT))
@@ -378,16 +398,17 @@ were ready a moment ago."""
 
 
 async def remove(run: Run, node_ids: tuple[str, ...], within: float) -> Reached:
-    """Remove these nodes, as the leader. All of it may take ``within`` seconds; after that a change
-    that was begun may still happen.
+    """Remove these node ids from the Raft configuration. The run's rqlited has to be the leader.
+    ``within`` is the timeout in seconds for the whole operation; a change that was begun may still
+    take effect after it.
 
     The result is ``ok`` if none of the removed nodes is a voter any more, and a strong read has
-    passed since. Its index is the leader's own after that read."""
+    passed since. It then has the leader's applied index after that read."""
     try:
         with trio.fail_after(within):
             return await _remove(run, node_ids, within)
     except trio.TooSlowError:
-        return Reached(ok=False, error=f"not done within {within:g} s")
+        return Reached(ok=False, error=f"the removal has not finished within {within:g} s")
     except (RqliteError, TooFewMembers, OSError) as error:
         return Reached(ok=False, error=str(error))
 
@@ -397,11 +418,11 @@ async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Reached
     if not store.leads or run.spec.node_id in node_ids:
         return Reached(ok=False, error="another member leads")
     removed = [node_id for node_id in node_ids if node_id in store.addresses]
-    owners = {_owner(node_id) for node_id in node_ids}
-    copying = [node_id for node_id in store.copying if _owner(node_id) in owners]
+    members = {_without_join_stamp(node_id) for node_id in node_ids}
+    copying = [node_id for node_id in store.copying if _without_join_stamp(node_id) in members]
     if removed:
-        stay = store.addresses.keys() - {*removed, run.spec.node_id}
-        others = [store.addresses[node_id] for node_id in sorted(stay)]
+        remaining = store.addresses.keys() - {*removed, run.spec.node_id}
+        others = [store.addresses[node_id] for node_id in sorted(remaining)]
         name = server_name(run.spec.incarnation)
         await await_quorum(others, run.files.tls, name, _QUORUM_TIMEOUT)
     for node_id in (*removed, *copying):
@@ -413,6 +434,7 @@ async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Reached
     return Reached(True, store.fsm_index)
 
 
-def _owner(node_id: str) -> str:
-    """The node id without its join stamp."""
+def _without_join_stamp(node_id: str) -> str:
+    """Return a Raft node id without its last part, the join stamp. That stamp changes when a member
+    joins again after losing its data, so the rest identifies the member across its joins."""
     return node_id.rpartition(".")[0]

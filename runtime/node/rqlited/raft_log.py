@@ -11,16 +11,18 @@ from runtime.common.pages.boltdb import Unreadable, backwards
 from runtime.common.pages.snapshot_files import snapshot_end
 
 KEPT: Final = 10_000
-"""Entries that a snapshot keeps for members that were away for a moment. A member that lacks older
-ones gets the whole database."""
+"""The most entries that stay in the Raft log after a snapshot, so that a member that was away
+briefly can catch up from them. A member that lacks older entries is sent the whole database."""
 LARGE_LOG: Final = 64 << 20
-"""The most bytes that the kept entries may take. Each entry has whole statements, so without this
-limit a small database could take ten gigabytes."""
+"""The most bytes that the entries which stay in the log after a snapshot may take together. One
+entry can be very large, so without this limit a small database could take ten gigabytes."""
 BATCH: Final = 64
 LARGE_BATCH: Final = 8 << 20
-"""A leader sends ``BATCH`` entries at once, whatever their size, and begins again if that takes
-more than ten seconds. The timeout of a snapshot grows with its size instead. So the log keeps no
-batch of more bytes than this."""
+"""The most bytes that any ``BATCH`` consecutive entries may take among those that stay in the log
+after a snapshot.
+
+A leader sends ``BATCH`` entries at once, whatever their size, and begins again if that takes more
+than ten seconds. A member is better sent the snapshot then, whose timeout grows with its size."""
 
 
 def end_of(files: ReplicaFiles) -> tuple[int, int]:
@@ -34,9 +36,9 @@ def end_of(files: ReplicaFiles) -> tuple[int, int]:
 
 
 def is_blank(files: ReplicaFiles) -> bool:
-    """Whether this replica surely has no entry, and so knows no group. rqlited makes the file of
-    its log at its first start, before it has joined one. A damaged log is not blank. Raises
-    OSError."""
+    """Return True if the replica certainly has neither a log entry nor a snapshot, and so knows no
+    Raft group. The log's file may still exist, because rqlited creates it before it joins a group.
+    A damaged log does not count as blank. Raises OSError."""
     try:
         return next(backwards(files.raft_log), None) is None and snapshot_end(files) == (0, 0)
     except Unreadable:
@@ -44,7 +46,8 @@ def is_blank(files: ReplicaFiles) -> bool:
 
 
 def entries_to_keep(files: ReplicaFiles) -> int:
-    """How many of its last entries the next snapshot should keep. This may read the whole log."""
+    """Return how many of the last entries should stay in the Raft log after the next snapshot,
+    within the limits on their number and size. This may read the whole log."""
     kept = 0
     total = 0
     batch = deque[int](maxlen=BATCH)

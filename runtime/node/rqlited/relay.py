@@ -6,8 +6,8 @@ client has proved that database's TLS identity (:mod:`runtime.node.rqlited.relay
 process of its own, so that a busy node delays no election, and so that an attacker's bytes are
 parsed where there is no cluster secret.
 
-This module is the node's side. It keeps the listening socket, so connections wait in its backlog
-while a relay that has died is replaced.
+This module is the node's side of the relay. It keeps the listening socket, so connections wait in
+its backlog while a relay that has died is replaced.
 
 See ``specs/design/security.md#the-raft-port``.
 """
@@ -31,7 +31,8 @@ from runtime.node.rqlited.relay_server import Route
 from runtime.node.rqlited.usage import MEMBERS, Usage
 
 RESTART_INTERVAL: Final = 0.5
-"""The fewest seconds between two starts of the relay, in case it dies at once."""
+"""The minimum time in seconds between two starts of the relay process, which prevents a busy loop
+if it dies at once."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -54,8 +55,9 @@ class Relay:
 
     @contextmanager
     def route(self, name: str, route: Route, usage: Usage) -> Generator[None]:
-        """Within this context, clients that send the TLS server name ``name`` and prove the route's
-        identity reach its port. ``usage`` learns whether they need the process."""
+        """During the ``with`` block, have the relay forward to the route's port each client that
+        sends the TLS server name ``name`` and proves the route's identity. ``usage`` is updated
+        with whether such clients need that rqlited."""
         self._usages[name] = usage
         self._routes[name] = route
         self._changed.set()
@@ -78,15 +80,15 @@ class Relay:
                 await trio.sleep_until(began + RESTART_INTERVAL)
 
     async def _run_process(self) -> int:
-        """Return the exit status of one process. If the node dies, the process finds its channel
-        closed, and exits."""
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with trio.socket.from_stdlib_socket(ours) as channel:
+        """Start a relay process, send it the routes until it exits, and return its exit status. If
+        the node dies, the process finds its channel closed, and exits."""
+        node_end, relay_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with trio.socket.from_stdlib_socket(node_end) as channel:
             arguments = map(str, (self._listener.fileno(), *self._backends))
-            with theirs:
+            with relay_end:
                 process = await trio.lowlevel.open_process(
                     [sys.executable, "-I", "-m", relay_server.__name__, *arguments],
-                    stdin=theirs.fileno(),
+                    stdin=relay_end.fileno(),
                     stdout=subprocess.DEVNULL,
                     pass_fds=(self._listener.fileno(),),
                     env={},
@@ -110,7 +112,8 @@ class Relay:
         return status
 
     async def _receive_usage(self, channel: trio.socket.SocketType) -> None:
-        """Pass on the relay's reports. That process faces the network, so they may be malformed."""
+        """Receive the relay's reports of which rqlited other members are using, and record them in
+        each one's :class:`Usage`. The relay faces the network, so its reports may be malformed."""
         with suppress(OSError):
             while report := await channel.recv(1024):
                 state = report[:1]
@@ -119,7 +122,8 @@ class Relay:
                     usage.set(MEMBERS, in_use=state == relay_server.IN_USE)
 
     async def _send_routes(self, channel: trio.socket.SocketType) -> None:
-        """Send whatever differs from the routes that this process has, so a new one gets all."""
+        """Send all routes to a new relay process, and from then on each route that is added,
+        changed or removed."""
         sent: dict[str, Route] = {}
         with suppress(OSError):  # An error means that the process has exited.
             while True:

@@ -10,8 +10,8 @@ A connection goes through three stages:
 
 Nothing that a client sends reaches rqlited before the third stage.
 
-A leader's rqlited may be stopped (:mod:`runtime.node.rqlited.usage`). So the relay reports to the
-node when a member begins to need an rqlited, and when it has had all its responses.
+A leader's rqlited may be paused with SIGSTOP (:mod:`runtime.node.rqlited.usage`). So the relay
+reports to the node when a member begins to need an rqlited, and when it has had all its responses.
 
 The process faces the network and has the keys of all awake databases. So it opens no file, starts
 no program, and connects only to rqlited's Raft ports. It uses epoll directly, because it runs for
@@ -40,19 +40,22 @@ from runtime.common.machine.ports import LOOPBACK
 from runtime.node.network.admission import Pending
 
 HANDSHAKE_TIMEOUT: Final = 5.0
-"""Seconds from a new connection until both of its handshakes are complete."""
+"""A new connection is closed unless both of its TLS handshakes are complete within this many
+seconds."""
 IN_USE: Final = b"+"
 UNUSED: Final = b"-"
-"""A report to the node is one of these, and then a TLS server name."""
+"""The first byte of a report to the node, which says whether other members are using an rqlited.
+The TLS server name of its database follows."""
 _LINGER: Final = 0.2
-"""Seconds without bytes after which an rqlited is unused. A leader that runs sends some to each
-follower at least every 0.1 s."""
+"""An rqlited is reported as unused after this many seconds without traffic. A running leader sends
+something to each follower at least every 0.1 s."""
 _RECORD: Final = 1 << 14
 """The most bytes in a TLS record. A read of this size leaves nothing in OpenSSL's buffer, where
 epoll would not see it."""
 _KEEPALIVE: Final = 15
-"""Seconds, as in Go. Otherwise the connection of a machine that has lost power would stay open."""
-_RESET: Final = struct.pack("ii", 1, 0)
+"""The idle time before TCP keepalive probes, and their interval, in seconds. It is Go's default.
+Without probes, the connection of a machine that has lost power would stay open."""
+_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 """With this ``SO_LINGER``, closing a socket resets its connection. After an orderly close, one more
 write of the other side would succeed. If two requests were in flight, hashicorp/raft then waits for
 ever to queue that third one: the leader replicates nothing more to this member, and cannot exit."""
@@ -69,13 +72,14 @@ class Route(NamedTuple):
     """Where the connections for one database go, and who may make them."""
 
     port: int
-    """The loopback port at which its rqlited listens for Raft."""
+    """The loopback port at which the database's rqlited listens for Raft."""
     identity: str
-    """The key and the certificate of its members, in PEM."""
+    """The private key and the certificate that all members of the database share, in PEM."""
 
 
 class _Backend:
-    """A route, with its identity loaded for both handshakes."""
+    """One local rqlited to which connections are relayed: its port, and a TLS context with its
+    database's identity."""
 
     def __init__(self, name: str, route: Route) -> None:
         self.name = name
@@ -88,11 +92,13 @@ class _Backend:
 
 def _context(identity: str) -> ssl.SSLContext:
     """Return a context that presents ``identity``, and requires the same certificate of the other
-    side. Loading it takes as long as a handshake, so it serves both handshakes of a connection.
-    That with the client takes only the identity from it, and keeps its other settings."""
+    side. Loading it takes as long as a handshake, so it serves both handshakes of a connection. The
+    handshake with the client takes only the identity from it, and keeps the other settings of the
+    server's initial context."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
+    # The curve applies to the handshake with rqlited, which is on loopback. Some systems prefer
+    # P-384, which takes four times the CPU time.
     context.set_ecdh_curve("prime256v1")
     descriptor = memory_files.create("identity")
     try:
@@ -111,13 +117,14 @@ class _End:
         self.tls = tls
         self.connection = connection
         self.events = 0
-        """What epoll reports for it, apart from errors."""
+        """The events for which this socket is registered with epoll. Errors are always reported."""
         self.unsent = b""
         """Bytes from the other end that this socket has not accepted yet."""
 
 
 class _Connection:
-    """A client's socket and, from the second stage on, the socket to its rqlited."""
+    """One relayed connection. ``ends`` has the client's socket and, once the client's handshake has
+    succeeded, the socket to the local rqlited."""
 
     def __init__(self) -> None:
         self.ends: list[_End] = []
@@ -125,7 +132,8 @@ class _Connection:
         self.has_header = False
         """Whether the client has sent its first byte, which selects a service of rqlited."""
         self.admission = ExitStack()
-        """Counts the connection among the pending ones until the third stage."""
+        """Holds the connection's place in the limited count of pending connections. It is closed
+        when both handshakes are complete, or the connection ends."""
 
 
 class Server:
@@ -140,22 +148,25 @@ class Server:
         self._epoll = select.epoll()
         self._backends: dict[str, _Backend] = {}
         self._chosen: dict[ssl.SSLSocket, _Backend] = {}
-        """The backend whose identity each client is asked for, until its handshake ends."""
+        """For each client that is still in its handshake, the backend that its server name has
+        selected."""
         self._ends: dict[int, _End] = {}
         """The sockets of all connections, by file descriptor."""
         self._in_use: dict[_Backend, bool] = {}
-        """The backends that members need, each with whether the node has been notified of it."""
+        """The backends that other members are using, each with whether that has been reported to
+        the node yet."""
         self._reviewed_at = 0.0
         self._pending = Pending()
         self._deadlines: dict[_Connection, float] = {}
-        """The connections in their first two stages, oldest first."""
+        """The connections whose handshakes are not complete yet, oldest first, each with the
+        monotonic time at which it will be closed."""
         # OpenSSL keeps the settings of the context with which a handshake begins, whichever one the
         # callback selects. This one has no identity, so it completes no handshake by itself.
-        self._first = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._first.minimum_version = ssl.TLSVersion.TLSv1_3
-        self._first.verify_mode = ssl.CERT_REQUIRED
-        self._first.num_tickets = 0  # A resumed session would skip the certificate.
-        self._first.sni_callback = self._select  # pyright: ignore[reportAttributeAccessIssue]
+        self._initial_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._initial_context.minimum_version = ssl.TLSVersion.TLSv1_3
+        self._initial_context.verify_mode = ssl.CERT_REQUIRED
+        self._initial_context.num_tickets = 0  # A resumed session would skip the certificate.
+        self._initial_context.sni_callback = self._select_backend  # pyright: ignore[reportAttributeAccessIssue]
         for source in (listener, channel):
             source.setblocking(False)
             self._epoll.register(source, select.EPOLLIN)
@@ -174,16 +185,17 @@ class Server:
                     handshakes.append(end)
                 else:
                     self._copy(end, events)
-            # A handshake takes a hundred times as long as a message, and anybody can begin one. So
-            # a round has only one, and epoll reports the others again.
+            # A handshake takes a hundred times as long as relaying a message, and anybody can begin
+            # one. So each iteration advances only one handshake, and epoll reports the others
+            # again.
             if handshakes:
-                self._continue(random.choice(handshakes))
+                self._continue_handshake(random.choice(handshakes))
             if channel in ready and not self._read_routes():
                 return
             if listener in ready:
                 self._accept()
             if self._deadlines:
-                self._expire()
+                self._close_expired()
             if self._in_use and time.monotonic() >= self._reviewed_at + _LINGER / 2:
                 self._review_usage()
 
@@ -206,7 +218,8 @@ class Server:
     # Reports of use.
 
     def _note_use(self, connection: _Connection, *, waits: bool) -> None:
-        """Note traffic on a connection, after which its client ``waits`` for rqlited, or not."""
+        """Record traffic on a connection, and report its rqlited to the node as in use if it was
+        not. ``waits`` says whether the client is now waiting for a response from rqlited."""
         backend = connection.backend
         assert backend is not None
         backend.used_at = time.monotonic()
@@ -228,14 +241,16 @@ class Server:
                     del self._in_use[backend]
 
     def _report(self, state: bytes, backend: _Backend) -> bool:
-        """Returns False if the channel is full, because a busy node must not block the relay."""
+        """Send ``state`` (:data:`IN_USE` or :data:`UNUSED`) for this backend to the node. Returns
+        False instead of waiting if the channel is full, because a busy node must not block the
+        relay."""
         try:
             self._channel.send(state + backend.name.encode())
         except OSError:
             return False
         return True
 
-    # The first two stages.
+    # The first two stages: the handshakes with the client and with rqlited.
 
     def _accept(self) -> None:
         connection = _Connection()
@@ -243,19 +258,21 @@ class Server:
             plain, (host, *_) = self._listener.accept()
             self._deadlines[connection] = time.monotonic() + HANDSHAKE_TIMEOUT
             connection.admission.enter_context(
-                self._pending.one(host, lambda: self._close(connection))
+                self._pending.track(host, lambda: self._close(connection))
             )
-            self._add(connection, plain, self._first, None)
+            self._add(connection, plain, self._initial_context, None)
         except OSError:  # The client has left already.
             self._close(connection)
 
-    def _continue(self, end: _End) -> None:
+    def _continue_handshake(self, end: _End) -> None:
         try:
             self._handshake(end)
         except OSError:  # The errors of TLS are subclasses of OSError.
             self._close(end.connection)
 
-    def _select(self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> int | None:
+    def _select_backend(
+        self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext
+    ) -> int | None:
         """Choose the backend for a client. OpenSSL calls this with the server name of a
         ClientHello, and sends the alert that is returned for an unknown name."""
         if (backend := self._backends.get(name or "")) is None:
@@ -271,11 +288,12 @@ class Server:
         context: ssl.SSLContext,
         name: str | None,
     ) -> None:
-        """Begin a handshake on ``plain``: as the client of ``name``, or else as the server."""
+        """Add the socket ``plain`` to the connection, and begin its TLS handshake. The relay is the
+        TLS client of the server ``name``, or the TLS server if ``name`` is None."""
         with plain:
             plain.setblocking(False)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+            plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE)
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE)
@@ -288,7 +306,8 @@ class Server:
         self._handshake(end)
 
     def _handshake(self, end: _End) -> None:
-        """Continue the handshake of the connection's last end. Raises OSError."""
+        """Continue the TLS handshake on this socket. When the client's handshake completes, connect
+        to rqlited; when rqlited's does, begin to relay. Raises OSError."""
         connection = end.connection
         if end is not connection.ends[-1]:
             # While a client waits for the backend's handshake, epoll reports only its errors.
@@ -322,7 +341,7 @@ class Server:
             plain.getpeername()  # This raises an error unless the socket is connected.
             self._add(connection, plain, backend.context, backend.name)
 
-    def _expire(self) -> None:
+    def _close_expired(self) -> None:
         now = time.monotonic()
         while self._deadlines:
             connection, deadline = next(iter(self._deadlines.items()))
@@ -330,7 +349,7 @@ class Server:
                 return
             self._close(connection)
 
-    # The third stage.
+    # The third stage: copying bytes.
 
     def _copy(self, end: _End, events: int) -> None:
         """Relay bytes for the epoll ``events`` of one socket. A socket is read only while the other
@@ -346,7 +365,9 @@ class Server:
                 other.unsent = end.tls.recv(_RECORD)
                 if not other.unsent:
                     raise ConnectionResetError
-                # A pool may open a connection, and send nothing but that byte for a long time.
+                # rqlited's connection pool may open a connection, and for a long time send only the
+                # first byte, which selects the service. Such a client is not waiting for a
+                # response.
                 is_request = end is client and (connection.has_header or len(other.unsent) > 1)
                 connection.has_header = True
                 self._note_use(connection, waits=is_request)
@@ -385,7 +406,8 @@ class Server:
 
 
 def confine(backends: range) -> None:
-    """Give up all files, and all TCP ports but ``backends``, where the kernel can enforce that."""
+    """Restrict this process so that it can open no files, and can connect only to the TCP ports in
+    ``backends``, as far as the kernel can enforce that."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -396,8 +418,9 @@ def confine(backends: range) -> None:
 
 
 def main() -> None:
-    """The arguments are the listener's descriptor, and the first and the last port of the backends.
-    Standard input is the channel."""
+    """Run the relay. Its command-line arguments are the descriptor of the listening socket, and the
+    first and last port at which an rqlited may listen. Standard input is the channel to the
+    node."""
     listener, first, last = map(int, sys.argv[1:])
     server = Server(socket.socket(fileno=listener), socket.socket(fileno=0))
     # Python would print a traceback for each server name that is not ASCII.

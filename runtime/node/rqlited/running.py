@@ -1,8 +1,8 @@
 """The state of one rqlited process, with the requests and signals that the node sends to it.
 
-Snapshots run one at a time, and a failed one is followed by a full one (P36). Each needs the proof
-of :mod:`runtime.node.rqlited.guard` that it lacks no page. A reaped process is never signalled,
-since its pid may have been reused."""
+Snapshots run one at a time, and after a failed snapshot the next is a full copy (P36).
+:mod:`runtime.node.rqlited.guard` has to prove of each snapshot that it lacks no page. A reaped
+process is never signalled, since its pid may have been reused."""
 
 from __future__ import annotations
 
@@ -33,16 +33,18 @@ from runtime.node.rqlited.outcomes import Cause, Probe, Reached
 from runtime.node.rqlited.preparation import StartSpec
 from runtime.node.rqlited.usage import Usage
 
-_LINES: Final = 40
+_STDERR_TAIL_LINES: Final = 40
 _STATUS_S: Final = 2.0
 _SMALL_WAL: Final = 8 << 20
-"""The snapshot of a WAL of up to this many bytes is cheap, whichever kind it is."""
+"""If the WAL has at most this many bytes, the node does not check whether a full snapshot would be
+cheaper than an incremental one, because either is cheap."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class Difference(NamedTuple):
-    """A file lacks the log entry with the index ``lacks``, although rqlited has reached the index
+    """How a replica's database file differs from its Raft log: it lacks the effect of the entry
+    with the index ``lacks``, although rqlited reports having applied all entries up to
     ``applied``."""
 
     lacks: int
@@ -54,25 +56,28 @@ class Incomparable(RqliteError):
 
 
 class Archiver(Protocol):
-    """History's part in each start, and in each snapshot (H2)."""
+    """The calls that a run makes, at its start and around each snapshot, to the service that
+    archives its Raft log in the database's history (H2)."""
 
     async def archived(self, files: ReplicaFiles) -> int:
         """Return the highest Raft index that this replica's history has. Raises OSError."""
         ...
 
     async def compare(self, files: ReplicaFiles) -> None:
-        """See :data:`verification.Compare`."""
+        """Compare a stopped replica's snapshot with its history, and raise if the snapshot lacks
+        writes (:data:`verification.Compare`)."""
         ...
 
     async def before_snapshot(self, run: Run, kept: int) -> int:
-        """Return how many log entries the snapshot has to keep, in place of the proposed ``kept``.
-        Raises OSError."""
+        """Prepare the history for a snapshot, and return how many of the last entries must stay in
+        the Raft log after it. ``kept`` is the number that the caller proposes. Raises OSError."""
         ...
 
     def after_snapshot(self, run: Run) -> None: ...
 
     def holds_snapshot(self, run: Run) -> bool:
-        """Return whether a snapshot that can wait should, because history reads the last one."""
+        """Return whether history is copying the replica's present snapshot, or is about to. A new
+        snapshot would change that file, so one that is not urgent should wait."""
         ...
 
 
@@ -87,30 +92,35 @@ def disconnect(stream: trio.SSLStream[trio.SocketStream]) -> None:
 
 @define(eq=False)
 class Run:
-    """One run of an rqlited, whose process is starting or running."""
+    """The state of one rqlited process, from the preparation of its start until its exit."""
 
     spec: StartSpec
     http: RqliteHttp
     files: ReplicaFiles
     archiver: Archiver | None = None
     on_touch: Callable[[str], None] = lambda _because: None
-    """Gets what another program has done to the files, each time that this is noticed."""
+    """A callback that gets a description of what another program has done to the replica's files,
+    each time that the node notices such an access."""
     largest_incremental: int = field(kw_only=True)
-    """See :func:`runtime.common.pages.snapshot_files.largest_incremental`."""
+    """The size in bytes of the largest WAL that gets an incremental snapshot, which rqlited builds
+    in memory. A larger WAL gets a full snapshot."""
     began: float = field(factory=trio.current_time)
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
-    """A stop cancels this scope while there is no process yet that could get a signal."""
+    """The cancel scope of the work before the process is spawned. :meth:`terminate` and
+    :meth:`kill` cancel it, because there is no process yet that could get a signal."""
     process: trio.Process | None = None
     secret: bytes = field(default=b"", repr=False)
-    """The cluster secret that its TLS identity follows from, once it has one."""
+    """The cluster secret from which the process's TLS identity was derived. It is empty until that
+    has been done."""
     tls_context: ssl.SSLContext | None = None
-    """The context for the node's connections to the members, once it has made one."""
+    """The cached TLS context for the node's connections to this database's Raft ports, or None
+    before the first connection."""
     ready: bool = False
     quiet: bool = False
-    """Whether the database's gate is closed for a hibernation. A strong read now would add an entry
-    to the log, and the database would get no seal."""
+    """Whether queries to the database are blocked because it is about to hibernate. A strong read
+    now would add an entry to the log, and the database would get no seal."""
     progressed: float = -math.inf
-    """When its start was last seen to make progress."""
+    """When the start of the process was last seen to make progress, on trio's clock."""
     leader: str | None = None
     """The node id of the leader that rqlited has logged last. It is empty if rqlited knows no
     leader, and None if Raft has not started yet."""
@@ -119,44 +129,54 @@ class Run:
     terminated: bool = False
     killed: bool = False
     abort_reason: tuple[Cause, str] | None = None
-    """Why this node ended the run by itself."""
+    """The cause and the detail that the exit will report, if the node has killed the process with
+    :meth:`abort`."""
     kill_at: float = math.inf
-    """When SIGKILL is due, by :func:`timeouts.now`."""
+    """When SIGKILL follows the SIGTERM, on the clock of :func:`timeouts.now`. It is infinite until
+    :meth:`terminate` is called."""
     kill_timer: trio.CancelScope = field(factory=trio.CancelScope)
     """The wait for ``kill_at``, which is cancelled when that changes."""
     leader_logged: trio.Event = field(factory=trio.Event)
     joined: trio.Event = field(factory=trio.Event)
-    stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
+    stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_STDERR_TAIL_LINES))
     probe_lock: trio.Lock = field(factory=trio.Lock)
-    """Serializes probes, so that their index never goes back."""
+    """Serializes the calls of :meth:`probe`, so that a later one never reports a lower applied
+    index than an earlier one."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     sync_failure: verification.SyncFailed | None = None
-    """A sync that has failed. Each later one fails alike, so that none removes the mark."""
+    """The error of a failed sync of the snapshot. Every later sync raises it again, so that none
+    removes the mark ``unsynced`` from a snapshot that may have lost pages."""
     unsynced: bool = False
-    """Whether this run has set the mark ``unsynced``, which :meth:`sync_snapshot` has to remove."""
+    """Whether this run has created the file ``unsynced``, which marks a snapshot that may not be on
+    the disk yet. :meth:`sync_snapshot` has to remove it."""
     known_committed: int = 0
     """The applied index that rqlited has last reported to the archiver. A reader of the history may
     have been given that position."""
     archived: int = 0
-    """The highest index that its history had at the start, or 0 once its log has reached that."""
+    """The highest Raft index that the replica's history had when this run began. It is reset to 0
+    once the Raft log has reached that index."""
     sleep_index: int = 0
-    """The index of its snapshot if it has started as a hibernation leaves a member, with no later
-    entry in its log. Otherwise it is 0."""
+    """The index of the snapshot from which the process started, if its log had no later entry, as
+    after a hibernation. Such a follower may become ready without a strong read. Otherwise it is
+    0."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
     guard: FileGuard = Factory(lambda self: FileGuard(self.files), takes_self=True)
     damaged: bool = False
     """Whether :meth:`end_damaged` has ended the run."""
     difference: Difference | None = None
-    """It is set if the node has ended the run because its file differed from its log."""
+    """How the database file differed from the Raft log, if the node has killed the process for that
+    reason."""
     settles_through: int = 0
     """The index up to which the log is replayed before the start (:func:`verification.settle`), or
     0 for no replay."""
     raft_bytes_at_snapshot: int = 0
-    """Bytes of Raft's log at the last snapshot, or when the process was ready."""
+    """The size in bytes that the Raft log had after the last snapshot, or when the process became
+    ready if there has been none since."""
     installs: Installs = field(factory=Installs)
     leaders_seen: int = 0
-    """How often a leader has been reported to the engine."""
+    """How many times this process has learned of a leader, and the node has reported that to the
+    engine."""
     has_campaigned: bool = False
     connections: dict[str, trio.SSLStream[trio.SocketStream]] = field(
         factory=dict[str, trio.SSLStream[trio.SocketStream]]
@@ -169,7 +189,8 @@ class Run:
 
     @property
     def is_serving(self) -> bool:
-        """Whether the process is ready, and has neither ended nor been told to."""
+        """Whether the process is ready and still running, and the node has not signalled it to
+        exit."""
         is_alive = self.process is not None and self.process.returncode is None
         return self.ready and is_alive and not (self.terminated or self.killed)
 
@@ -180,8 +201,9 @@ class Run:
 
     @property
     def wal_state(self) -> WalState | None:
-        """The state of the write-ahead log. During a pause it is read again only after somebody has
-        touched the replica's files (:mod:`runtime.node.rqlited.worklists`)."""
+        """The size and modification time of the write-ahead log, or None if it is missing. During a
+        pause the value is cached until somebody touches the replica's files
+        (:mod:`runtime.node.rqlited.worklists`)."""
         usage = self.http.usage
         if not usage.paused:
             return self.files.wal_state
@@ -189,21 +211,23 @@ class Run:
         return usage.wal_state
 
     def has_applied_log(self) -> bool:
-        """Return whether the file is known to have every entry of the log. An entry that fails may
-        leave the write-ahead log unchanged, so the state of that does not show it."""
+        """Return whether a quick comparison shows that the database file has the effect of every
+        entry in the Raft log. Watching the WAL would not be enough, because an entry that fails may
+        leave it unchanged."""
         comparison = self.log_check.compare_quickly()
         return comparison is not None and comparison.lacks is None
 
     def is_behind_history(self) -> bool:
-        """Return whether the log lacks entries that history has, and that are therefore committed.
-        Such a member may follow, but it could win an election only among others that have lost
-        those entries too."""
+        """Return whether the Raft log lacks entries that the replica's history has, and that are
+        therefore committed. Such a member may follow, but must not campaign: it could win only
+        among members that have lost those entries too."""
         if self.archived and raft_log.end_of(self.files)[1] >= self.archived:
             self.archived = 0  # The log has caught up, and need not be read again.
         return self.archived > 0
 
     def keep_connection(self, address: str, stream: trio.SSLStream[trio.SocketStream]) -> None:
-        """Add to :attr:`connections`, unless this member has stopped leading meanwhile."""
+        """Keep this connection to a follower for reuse. It is closed instead if this member is not
+        the leader, or already has a connection to that address."""
         if self.leader == self.spec.node_id and address not in self.connections:
             self.connections[address] = stream
         else:
@@ -214,33 +238,38 @@ class Run:
             disconnect(self.connections.popitem()[1])
 
     async def probe(self, *, strong: bool, within: float) -> Probe:
-        """Read the status, optionally after a strong read."""
+        """Return rqlited's applied index and Raft state, after a strong read if ``strong`` is set.
+        A failure, or no result within ``within`` seconds, is reported in the :class:`Probe`."""
         deadline = timeouts.now() + within
         try:
             with timeouts.fail_after(within):
                 await self.probe_lock.acquire()
             try:
                 if strong:
-                    await self.http.strong_read(_left(deadline))
-                # Only a request shows that the process responds, but it would end a pause.
-                known = self._known_store() if self.paused and not self.quiet else None
-                store = known or await self.http.store(_left(deadline))
+                    await self.http.strong_read(_seconds_left(deadline))
+                # Use the cached status for a paused process. Only a request would show that the
+                # process responds, but it would also end the pause.
+                cached = self._cached_status() if self.paused and not self.quiet else None
+                store = cached or await self.http.store(_seconds_left(deadline))
                 await self.sync_received()
             finally:
                 self.probe_lock.release()
         except trio.TooSlowError:
-            return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
+            return Probe(ok=False, error=f"an earlier probe has not ended in {within:g} s")
         except (RqliteError, OSError) as error:
             return Probe(ok=False, error=str(error))
-        seen = store.fsm_index, store.leads, store.voters
-        return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
+        raft_state = store.fsm_index, store.leads, store.voters
+        return Probe(True, *raft_state, "", self.files.bytes_to_copy, self.files.file_bytes)
 
-    def _known_store(self) -> Store | None:
-        """Return the status as of the last comparison with the log, or None if it is unknown.
+    def _cached_status(self) -> Store | None:
+        """Return rqlited's last status, updated from the last comparison of the database file with
+        the log, without sending a request. Returns None if the leader or the members may have
+        changed since.
 
         The comparison has shown whether the members have changed since the last status, and which
-        writes are applied. It cannot show whether a strong read after them is, and a hibernation
-        needs that index. The whole log is compared before a pause."""
+        writes are applied. It cannot show whether a strong read after those writes is applied, so a
+        hibernation, which needs the exact index, cannot use this. The whole log is compared before
+        a pause."""
         store = self.http.last_store
         if store is None or store.leader_id != self.leader:
             return None
@@ -252,18 +281,18 @@ class Run:
         """Return the index of the last applied entry. The process is asked only if the last entry
         of its log is not known to be applied. Raises :class:`RqliteError`."""
         with suppress(OSError):
-            store = self._known_store()
+            store = self._cached_status()
             if store is not None and store.fsm_index == raft_log.end_of(self.files)[1]:
                 return store.fsm_index
         return (await self.http.store(within)).fsm_index
 
     async def verify(self, within: float = _STATUS_S) -> Comparison:
-        """Make sure that the file has every entry that rqlited has applied so far. If it does not,
-        kill the process, so that its next start replays the log
+        """Check that the database file has the effect of every log entry that rqlited has applied
+        so far. If it does not, kill the process, so that its next start replays the log
         (``specs/design/writes.md#the-log-decides``).
 
-        Returns a comparison that has a row. Raises :class:`RqliteError` if the file must not be
-        used now. ``within`` is the timeout in seconds of a request to rqlited."""
+        Returns the comparison, whose ``row`` is never None. Raises :class:`RqliteError` if the file
+        must not be used now. ``within`` is the timeout in seconds of a request to rqlited."""
         compare = partial(threads.run, self.log_check.compare, abandon_on_cancel=True)
         try:
             self.guard.check()
@@ -299,8 +328,9 @@ class Run:
         self.abort(cause, f"its replica is damaged: {because}")
 
     def watch_files(self) -> bool:
-        """Guard the files that rqlited has now, and restart it if another program has changed them.
-        Returns whether they are in place and nobody else has opened them since the last call."""
+        """Lock and check rqlited's current files, and kill the process for a restart if another
+        program has changed them. Returns True if the files are in place, and no other program has
+        opened them since the last call."""
         try:
             self.guard.check()
         except outer.Touched as touch:
@@ -313,8 +343,9 @@ class Run:
         return not was_opened
 
     def distrust_written_snapshot(self) -> bool:
-        """Delete the witness if another program has written to the snapshot, so that a start
-        compares that with history. Returns whether it has. Raises OSError."""
+        """If another program has written to the snapshot, delete ``witness.json``, so that the next
+        start compares the snapshot with history. Returns whether there was such a write. Raises
+        OSError."""
         if was_written := verification.was_written_since_witness(self.files):
             self.on_touch("another program has written to its snapshot")
             self.files.witness.unlink()
@@ -323,7 +354,8 @@ class Run:
     def end_touched(self, because: str) -> None:
         """Kill the process, because another program has changed its files. Its next start builds
         new ones from the snapshot and the log."""
-        # A snapshot that is under way may lack pages. It keeps its mark, and so it is replaced.
+        # A snapshot that is in progress may lack pages. Leave the file ``unsynced`` in place after
+        # the exit, so that the next start replaces that snapshot.
         self.unsynced = False
         self.on_touch(because)
         if not self.killed and self.can_restart:
@@ -332,54 +364,61 @@ class Run:
 
     @property
     def can_restart(self) -> bool:
-        """Whether the files exist from which a start builds the database. Otherwise the process may
-        have the last data (:mod:`runtime.node.rqlited.monitors.deleted`)."""
+        """Whether the marker file, the Raft log and a snapshot exist, from which a start rebuilds
+        the database. If they do not, the running process may have the last copy of the data
+        (:mod:`runtime.node.rqlited.monitors.deleted`)."""
         files = self.files
         return files.marker.exists() and files.raft_log.exists() and snapshot_index(files) > 0
 
     async def snapshot(self, within: float) -> Reached:
-        """Fold the WAL into the database file, and read the applied index. A large database gets
-        more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
-        would time out as well. If the result is ``ok``, the WAL is folded up to its index (P34)."""
+        """Make rqlited take a snapshot, which checkpoints the WAL into the database file. Then
+        verify and sync the snapshot, and return the applied index.
+
+        If the result is ``ok``, the database file has all entries up to that index (P34). A large
+        database gets more than ``within`` seconds: after a timeout the next snapshot copies all of
+        it (P36), and would time out as well."""
         within += self.snapshot_extra_s
         deadline = timeouts.now() + within
         try:
             with timeouts.fail_after(within):
                 await self.snapshot_lock.acquire()
         except trio.TooSlowError:
-            return Reached(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
-        in_doubt = False
+            return Reached(ok=False, error=f"an earlier snapshot has not ended in {within:g} s")
+        next_must_be_full = False
         try:
-            kept = await _kept(self.files)
+            kept = await _entries_to_keep(self.files)
             if self.archiver is not None:
                 # A failure of history must not prevent the snapshot, and so never stops a write.
                 with suppress(OSError):
                     kept = await self.archiver.before_snapshot(self, kept)
-            # A snapshot would make a missed entry permanent.
-            await self.verify(_left(deadline))
+            # Check the file against the log first, because the snapshot would make the loss of an
+            # entry permanent.
+            await self.verify(_seconds_left(deadline))
             self.watch_files()
             if self.distrust_written_snapshot():
-                self._require_full_snapshot()  # An incremental one would keep that write.
-            has_choice = _SMALL_WAL < self.files.wal_bytes <= self.largest_incremental
-            if has_choice and await threads.run(_is_rewritten, self.files):
+                # An incremental snapshot would keep the other program's write.
+                self._require_full_snapshot()
+            may_choose_full = _SMALL_WAL < self.files.wal_bytes <= self.largest_incremental
+            if may_choose_full and await threads.run(_is_rewritten, self.files):
                 self._require_full_snapshot()
             self.unsynced = True
             await threads.run(self._store_evidence)
-            in_doubt = True
+            next_must_be_full = True
             self.bound_snapshot_memory()
             self.guard.allow_checkpoints()
-            await self.http.snapshot(kept, _left(deadline))
+            await self.http.snapshot(kept, _seconds_left(deadline))
             if is_unfinished(self.files):
                 because = "rqlited has failed to checkpoint its snapshot"
                 self.end_damaged("crashed", because)
                 raise RqliteError(because)
-            # The mark ``unsynced`` must outlast this proof, so that a crash cannot skip it.
+            # Remove the mark ``unsynced`` only after this proof. If the node crashes before, the
+            # mark makes the next start replace the unproved snapshot.
             await self.guard.prove_snapshot()
-            in_doubt = False
+            next_must_be_full = False
             synced = await self.sync_snapshot()
-            applied = await self.applied_index(_left(deadline))
+            applied = await self.applied_index(_seconds_left(deadline))
             # An entry may have failed since the first check. Then nothing may use this snapshot.
-            await self.verify(_left(deadline))
+            await self.verify(_seconds_left(deadline))
             await threads.run(verification.store_witness, self.files, synced)
         except outer.Touched as touch:
             self.end_touched(str(touch))
@@ -387,7 +426,7 @@ class Run:
         except (RqliteError, OSError, outer.Damaged, FilesReplaced, ViewLost) as error:
             return Reached(ok=False, error=str(error) or "its files have changed meanwhile")
         finally:
-            if in_doubt:
+            if next_must_be_full:
                 self._require_full_snapshot()
             self.snapshot_lock.release()
         self.raft_bytes_at_snapshot = self.files.raft_log_bytes
@@ -405,14 +444,16 @@ class Run:
             self._require_full_snapshot()
 
     def _store_evidence(self) -> None:
-        """Store what exposes the next snapshot if it is torn, or has missed an entry."""
+        """Durably store the mark ``unsynced`` and the result of the last comparison with the log.
+        From them a later start can tell if the coming snapshot was torn by a power cut, or lacks an
+        entry."""
         self.files.unsynced.touch()
         self.log_check.store()  # This syncs the directory, and so makes the mark durable too.
 
     async def sync_snapshot(self) -> Anchor | None:
-        """Run :func:`verification.sync`, and remove the mark ``unsynced``. The caller holds
-        :attr:`snapshot_lock`, and rqlited has finished the snapshot or has ended. Raises
-        OSError."""
+        """Sync the newest snapshot to the disk, remove the mark ``unsynced``, and return the
+        snapshot's position (:func:`verification.sync`). The caller holds :attr:`snapshot_lock`, and
+        rqlited has finished the snapshot or has exited. Raises OSError."""
         snapshot = await self._sync()
         if self.unsynced:
             self.files.unsynced.unlink(missing_ok=True)
@@ -444,20 +485,22 @@ class Run:
 
     @property
     def unsnapshotted_bytes(self) -> int:
-        """Bytes of log since the last snapshot: of SQLite's, or of Raft's if that has grown by
-        more. Statements that change nothing, or that SQLite rejects, are in Raft's alone."""
+        """The size of SQLite's WAL, or the growth of the Raft log since the last snapshot if that
+        is larger, in bytes. Statements that change nothing, or that SQLite rejects, make only the
+        Raft log grow."""
         return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
 
     def _require_full_snapshot(self) -> None:
         try:
             require_full_snapshot(self.files)
         except OSError as error:
-            # Without the mark the next snapshot could lose rows. If no other snapshot follows, the
-            # log still has them all.
+            # An incremental snapshot could now lose rows. Kill the process, so that it takes none,
+            # and the log keeps all the rows.
             self.abort("disk", f"its next snapshot cannot be made full: {error.strerror}")
 
     def signal(self) -> None:
-        """Send the signal that was decided on, if there is a process yet."""
+        """Send SIGKILL if :meth:`kill` has been called, or else SIGTERM if :meth:`terminate` has.
+        Does nothing if the process has not been spawned yet."""
         # trio's Process does not signal a process that was reaped, so a recycled pid gets no
         # signal.
         if self.process is not None and self.killed:
@@ -489,7 +532,7 @@ class Run:
         self.kill()
 
     async def kill_at_deadline(self) -> None:
-        """Send SIGKILL once the time after SIGTERM is over."""
+        """Wait until the deadline that :meth:`terminate` sets has passed, and then send SIGKILL."""
         while (left := self.kill_at - timeouts.now()) > 0:
             with trio.move_on_after(max(left, timeouts.TICK_S)) as self.kill_timer:
                 await trio.sleep_forever()
@@ -503,12 +546,12 @@ def _is_rewritten(files: ReplicaFiles) -> bool:
     return wal.changed_bytes(files) > wal.size(files)
 
 
-async def _kept(files: ReplicaFiles) -> int:
+async def _entries_to_keep(files: ReplicaFiles) -> int:
     if files.raft_log_bytes <= raft_log.LARGE_BATCH:
         return raft_log.KEPT
     return await threads.run(raft_log.entries_to_keep, files, abandon_on_cancel=True)
 
 
-def _left(deadline: float) -> float:
+def _seconds_left(deadline: float) -> float:
     left = deadline - timeouts.now()
     return max(0.001, left) if math.isfinite(left) else 60.0

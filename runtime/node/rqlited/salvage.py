@@ -35,7 +35,8 @@ _STARTED_WITHIN_S: Final = 3600.0
 _WRITTEN_WITHIN_S: Final = 3600.0
 _POLL_S: Final = 0.05
 _CRASHED: Final = ("panic:", "fatal error:")
-"""How Go begins the line with the cause. The stack follows it."""
+"""When a Go program crashes, the line that gives the cause begins with one of these. The stack
+trace follows that line."""
 
 
 class SalvageFailed(Exception):
@@ -49,23 +50,25 @@ def stopped(directory: Path) -> Generator[None]:
     log = directory / RAFT_LOG
     if not log.is_file() or not log.stat().st_size:
         raise SalvageFailed(f"{directory} is not an rqlite data directory: it has no {RAFT_LOG}")
-    backup = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
+    advice = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
     if any(directory.joinpath(name).exists() for name in FOREIGN):
-        raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {backup}")
-    with log.open("rb") as held:
+        raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {advice}")
+    with log.open("rb") as log_file:
         try:
-            fcntl.flock(held, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(log_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise SalvageFailed(f"an rqlited runs on {directory}: stop it, or {backup}") from None
+            raise SalvageFailed(f"an rqlited runs on {directory}: stop it, or {advice}") from None
         yield
 
 
 def replay(binary: Binary, directory: Path, file: Path) -> int:
-    """Write the database of a :func:`stopped` directory to ``file``, and return its bytes. Its log
-    is applied without foreign keys: in such a recovery, rqlited passes over ``-fk``. Raises
-    :class:`SalvageFailed` and OSError."""
-    with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as beside:
-        files = Directories(beside).replica("rqlite_copy", 32 * "0")
+    """Write the database in rqlite's data ``directory`` to the SQLite file ``file``, and return the
+    size of that file in bytes. Call this inside :func:`stopped`.
+
+    The Raft log is applied without enforcing foreign keys, because rqlited ignores ``-fk`` in such
+    a recovery. Raises :class:`SalvageFailed` and OSError."""
+    with tempfile.TemporaryDirectory(dir=file.parent, prefix=f".{file.name}.") as scratch:
+        files = Directories(scratch).replica("rqlite_copy", 32 * "0")
         # rqlited makes db.sqlite anew, from its snapshot and its log.
         shutil.copytree(directory, files.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
         for copied in files.path.rglob("*"):
@@ -91,8 +94,8 @@ def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -
             cwd=files.path,
         )
         try:
-            _await(process, spec.http_port, log.name)
-            return _write(spec.http_port, file)
+            _wait_until_ready(process, spec.http_port, log.name)
+            return _download_backup(spec.http_port, file)
         except httpx.TransportError as error:
             raise SalvageFailed(f"rqlited has not written the whole database: {error}") from None
         finally:
@@ -100,7 +103,7 @@ def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -
             process.wait()
 
 
-def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
+def _wait_until_ready(process: subprocess.Popen[bytes], http: int, log: str) -> None:
     deadline = time.monotonic() + _STARTED_WITHIN_S
     while time.monotonic() < deadline:
         if process.poll() is not None:
@@ -121,7 +124,7 @@ def _await(process: subprocess.Popen[bytes], http: int, log: str) -> None:
     raise SalvageFailed(f"rqlited was not ready within {_STARTED_WITHIN_S:g} s")
 
 
-def _write(http: int, file: Path) -> int:
+def _download_backup(http: int, file: Path) -> int:
     size = 0
     with (
         file.open("xb") as into,

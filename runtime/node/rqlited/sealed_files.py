@@ -1,13 +1,15 @@
-"""Which file each hibernating database left at its clean stop.
+"""Remembers the database file that each hibernating replica left at its clean stop.
 
-A sealed replica is read only from that very file: whoever has written, replaced or restored it
-since has changed its stamp (P34). The stamp is stored with the seal in ``seal.json``, and a later
-process of the node loads it at the first read. rqlited never syncs the file, and after a
-power loss it could have its old stamp and lack pages. So the file is synced before ``seal.json`` is
-written. That one needs no sync: if it is lost or torn, a read wakes the database.
+A sealed replica is read without rqlited, but only from that very file. The file is recognized by
+its *stamp* (inode, size, mtime and ctime), which changes if anybody writes, replaces or restores it
+(P34). The stamp is stored with the seal in ``seal.json``, and a later process of the node loads it
+at the first read. rqlited never syncs the file, and after a power loss it could have its old stamp
+and lack pages. So the file is synced before ``seal.json`` is written. ``seal.json`` itself needs no
+sync: if it is lost or torn, a read wakes the database.
 
-A large database needs seconds to wake. rqlited deletes the database file at its start, and never
-writes to it. So a hard link keeps the sealed replica readable until the run is ready."""
+A large database needs seconds to wake. At its start, rqlited deletes the old database file without
+writing to it. So a hard link to that file keeps the sealed replica readable until rqlited is
+ready."""
 
 from __future__ import annotations
 
@@ -28,120 +30,135 @@ from runtime.common.pages.snapshot_files import snapshot_file
 
 LARGE: Final = 8 << 20
 """The size in bytes from which a database counts as large. A smaller one wakes in milliseconds."""
-_EMPTY: Final = 4096
-"""Bytes of the database file that rqlited creates before it restores its snapshot."""
+_EMPTY_FILE_BYTES: Final = 4096
+"""The size in bytes of the empty database file that rqlited creates before it restores its
+snapshot."""
 
 
 @frozen
 class Kept:
-    """The database file with this stamp has the contents that this seal names."""
+    """Identifies the database file that rqlited left at a clean stop. As long as the file still has
+    this ``stamp`` (inode, size, mtime and ctime), it has the contents that ``seal`` names."""
 
     seal: Seal
     stamp: tuple[int, ...]
     snapshot: tuple[int, ...] = ()
-    """The stamp of Raft's snapshot, which has the same contents. It is set only for a large
-    database."""
+    """The stamp of the file of Raft's snapshot, which has the same contents as the database file.
+    It is empty unless the database has at least :data:`LARGE` bytes."""
 
 
 @define
-class _Rest:
+class _ReplicaState:
+    """What the node knows about the sealed file of one replica."""
+
     kept: Kept | None = None
-    """The file that the last run left, or None while a run is in progress."""
+    """The database file that rqlited left at its last clean stop. It is None while rqlited runs,
+    and if no such file is known."""
     origin: Kept | None = None
-    """What this run began with, if the database is large and its files were unchanged."""
+    """The sealed file that the replica had when its current rqlited was started. It is set only for
+    a large database whose snapshot was unchanged since the seal."""
     retained: bool = False
     """Whether a hard link keeps the file of ``origin`` readable."""
 
 
 @define
 class SealedFiles:
-    """The files of the databases that this process has run or read."""
+    """Tracks the sealed file of each replica that this node process has started or read."""
 
-    _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)
+    _states: dict[str, _ReplicaState] = field(factory=dict[str, _ReplicaState], init=False)
 
-    def was_written(self, place: ReplicaFiles) -> bool:
-        """Return whether another program has written to the file that the last run has sealed. This
-        is known only if the present process of the node has seen that file unchanged."""
-        if (kept := self._rest(place).kept) is None:
+    def was_written(self, files: ReplicaFiles) -> bool:
+        """Return whether another program has written to the replica's database file since it was
+        sealed. The result is False unless this node process has seen the file in its sealed
+        state."""
+        if (kept := self._state_of(files).kept) is None:
             return False
-        stamp = _stamp(place.database)
-        # The stamps begin with the inode. Their last field also changes with the file's mode.
+        stamp = _stamp(files.database)
+        # A stamp's first field is the inode. Its last field, the ctime, is not compared, because a
+        # mere change of the file's mode changes it too.
         is_same_file = stamp[:1] == kept.stamp[:1]
-        return is_same_file and not is_sealed(str(place.database), kept.stamp[:3])
+        return is_same_file and not is_sealed(str(files.database), kept.stamp[:3])
 
-    def begins(self, place: ReplicaFiles, spare: Callable[[], int]) -> None:
-        """A run of this database is about to begin. ``spare`` returns the free bytes of the disk:
-        the old file is retained only if there is room for the new one twice."""
-        kept = self._rest(place).kept
-        rest = self._rests[place.incarnation] = _Rest()
-        if kept is None or not kept.snapshot or kept.snapshot != _snapshot_stamp(place):
+    def begins(self, files: ReplicaFiles, spare: Callable[[], int]) -> None:
+        """Record that rqlited is about to start on this replica. If the database is large, make a
+        hard link to its sealed file, so that reads can continue during the start.
+
+        ``spare`` returns the free bytes of the disk. The link is made only if they are more than
+        twice the size of the file."""
+        kept = self._state_of(files).kept
+        state = self._states[files.incarnation] = _ReplicaState()
+        if kept is None or not kept.snapshot or kept.snapshot != _snapshot_stamp(files):
             return
-        rest.origin = kept
-        if is_sealed(str(place.database), kept.stamp) and spare() > 2 * FileStat(*kept.stamp).size:
+        state.origin = kept
+        if is_sealed(str(files.database), kept.stamp) and spare() > 2 * FileStat(*kept.stamp).size:
             # The link fails if the file system has no hard links, or if a crash has left this name.
             with suppress(OSError):
-                place.retained.hardlink_to(place.database)
-                rest.retained = True
+                files.retained.hardlink_to(files.database)
+                state.retained = True
 
-    def restoring(self, place: ReplicaFiles, seal: Seal) -> bool:
-        """Whether the run certainly has not finished restoring the snapshot of this seal. rqlited
-        deletes the database file, creates an empty one, and puts the restored one in its place.
-        Only then does it start Raft."""
-        origin = self._rest(place).origin
+    def restoring(self, files: ReplicaFiles, seal: Seal) -> bool:
+        """Return True if the starting rqlited is certainly still restoring the snapshot that
+        belongs to ``seal``, and so has not started Raft yet.
+
+        The database file shows this: rqlited deletes it, creates an empty one, and puts the
+        restored one in its place. Only then does it start Raft."""
+        origin = self._state_of(files).origin
         if origin is None or origin.seal != seal:
             return False
         try:
-            found = FileStat.of(str(place.database))
-            untouched = astuple(found)[:3] == origin.stamp[:3]
-            return (untouched or found.size <= _EMPTY) and place.wal_empty
+            stat = FileStat.of(str(files.database))
+            untouched = astuple(stat)[:3] == origin.stamp[:3]
+            return (untouched or stat.size <= _EMPTY_FILE_BYTES) and files.wal_empty
         except OSError:
             return False
 
-    def release(self, place: ReplicaFiles) -> bool:
-        """Stop serving the retained file, because the run is ready or has ended. Returns whether
-        such a file exists, in which case the caller has to delete it."""
-        self._rest(place).retained = False
-        return os.path.lexists(place.retained)
+    def release(self, files: ReplicaFiles) -> bool:
+        """Stop offering the hard link to the sealed file for reads, because rqlited is ready or has
+        exited. Returns whether that link exists, in which case the caller has to delete it."""
+        self._state_of(files).retained = False
+        return os.path.lexists(files.retained)
 
-    def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
-        """Remember the file that a run has left at its clean stop. Returns what :func:`store` has
-        to make durable, or None if the run left no file."""
-        stamp = _stamp(place.database)
+    def keep(self, files: ReplicaFiles, seal: Seal) -> Kept | None:
+        """Remember the database file that rqlited has left at its clean stop. Returns its
+        description, which the caller passes to :func:`store`, or None if there is no such file."""
+        stamp = _stamp(files.database)
         kept = Kept(seal, stamp) if stamp else None
         if kept is not None and FileStat(*stamp).size >= LARGE:
-            kept = Kept(seal, stamp, _snapshot_stamp(place))
-        self._rests[place.incarnation] = _Rest(kept)
+            kept = Kept(seal, stamp, _snapshot_stamp(files))
+        self._states[files.incarnation] = _ReplicaState(kept)
         return kept
 
     def forget(self, incarnation: str) -> None:
-        self._rests.pop(incarnation, None)
+        self._states.pop(incarnation, None)
 
-    def describe(self, frame: SealedReplica, place: ReplicaFiles, seal: Seal) -> SealedReplica:
-        """Describe the replica for a worker, or say that there is none of this seal."""
-        rest = self._rest(place)
-        kept = rest.origin if rest.retained else rest.kept
+    def describe(self, frame: SealedReplica, files: ReplicaFiles, seal: Seal) -> SealedReplica:
+        """Return ``frame`` completed with the path and stamp of the sealed file, so that a gateway
+        worker can read it. If this node has no file with this ``seal``, return a frame which says
+        that there is nothing to read."""
+        state = self._state_of(files)
+        kept = state.origin if state.retained else state.kept
         if kept is None or kept.seal != seal:
             return SealedReplica(frame.app, frame.name)
         return evolve(
             frame,
             open=True,
-            path=str(place.retained if rest.retained else place.database),
-            stat=kept.stamp[:3] if rest.retained else kept.stamp,
+            path=str(files.retained if state.retained else files.database),
+            stat=kept.stamp[:3] if state.retained else kept.stamp,
         )
 
-    def _rest(self, place: ReplicaFiles) -> _Rest:
-        if place.incarnation not in self._rests:
-            self._rests[place.incarnation] = _Rest(load(place))
-        return self._rests[place.incarnation]
+    def _state_of(self, files: ReplicaFiles) -> _ReplicaState:
+        if files.incarnation not in self._states:
+            self._states[files.incarnation] = _ReplicaState(load(files))
+        return self._states[files.incarnation]
 
 
-def store(place: ReplicaFiles, kept: Kept) -> None:
+def store(files: ReplicaFiles, kept: Kept) -> None:
     """Sync the database file, then write ``seal.json``, unless the next run has begun meanwhile.
     Blocks, for seconds if the file is large. Raises OSError."""
-    sync_file(place.database)
-    if is_sealed(str(place.database), kept.stamp):
+    sync_file(files.database)
+    if is_sealed(str(files.database), kept.stamp):
         # A lost seal costs one wake.
-        write_atomic(place.seal, json.dumps(asdict(kept)).encode(), durable=False)
+        write_atomic(files.seal, json.dumps(asdict(kept)).encode(), durable=False)
 
 
 def _stamp(path: Path | None) -> tuple[int, ...]:
@@ -153,18 +170,19 @@ def _stamp(path: Path | None) -> tuple[int, ...]:
         return ()
 
 
-def _snapshot_stamp(place: ReplicaFiles) -> tuple[int, ...]:
+def _snapshot_stamp(files: ReplicaFiles) -> tuple[int, ...]:
     try:
-        return _stamp(snapshot_file(place))
+        return _stamp(snapshot_file(files))
     except OSError:
         return ()
 
 
-def load(place: ReplicaFiles) -> Kept | None:
-    """What ``seal.json`` says, if the database file still has its stamp."""
+def load(files: ReplicaFiles) -> Kept | None:
+    """Return the contents of the replica's ``seal.json``. Returns None if that is missing or
+    unreadable, or if the database file has changed since it was sealed."""
     try:
-        stored = json.loads(place.seal.read_bytes())
+        stored = json.loads(files.seal.read_bytes())
         kept = Kept(Seal(*stored["seal"]), tuple(stored["stamp"]), tuple(stored["snapshot"]))
     except (OSError, ValueError, TypeError, KeyError, AttributeError):
         return None
-    return kept if is_sealed(str(place.database), kept.stamp) else None
+    return kept if is_sealed(str(files.database), kept.stamp) else None

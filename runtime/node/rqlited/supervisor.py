@@ -1,7 +1,8 @@
 """The node's interface to its rqlited processes, addressed by incarnation.
 
-All starts pass through one table, so a directory never has two processes. Each run
-returns exactly one :class:`Exit`, after its process is reaped."""
+A *run* is one start of rqlited, up to its exit. All runs are registered in one table, so a
+directory never has two processes. Each run returns exactly one :class:`Exit`, after its process is
+reaped."""
 
 from __future__ import annotations
 
@@ -39,32 +40,37 @@ from runtime.node.rqlited.worklists import Worklists
 __all__ = ["Exit", "Orphan", "Probe", "Reached", "Ready", "StartSpec", "Supervisor", "Timers"]
 
 LONG_LOG: Final = 8 << 20
-"""Bytes of a write-ahead log that is due for a snapshot."""
+"""The default size in bytes that a replica's write-ahead log has to reach before the node requests
+a snapshot."""
 MAX_MEMORY: Final = 2 << 30
 
 DAMAGE_KEPT_S: Final = 3600.0
-"""How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
-would otherwise show nowhere but in the log."""
+"""For how many seconds the node's status lists a replica that was found damaged, or touched by
+another program. A repair takes only a moment, so a failing disk would otherwise show nowhere but in
+the log."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class Supervisor:
-    """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
+    """Starts, monitors and stops rqlited processes. All methods must be called from the same trio
+    thread.
 
-    - ``secret``: returns the cluster's current one, from which TLS identities are derived.
-    - ``heartbeat_timeout``: Raft's, in seconds. By default Raft starts no election by itself.
-    - ``reserve``: of the disk that the processes write to.
-    - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
+    - ``secret``: returns the current cluster secret, from which TLS identities are derived.
+    - ``heartbeat_timeout``: Raft's heartbeat timeout in seconds. By default Raft starts no election
+      by itself.
+    - ``reserve``: the space to keep free on the disk that the processes write to.
+    - ``long_log``: the size of a write-ahead log, in bytes, at which a snapshot is due.
     - ``max_memory``: the bytes of memory within which each process has to stay.
     - ``confine``: limit each process to its own directories
       (:mod:`runtime.node.rqlited.confinement`).
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
-      it has started or is left without one.
+      the child has just started or has lost its leader.
     - ``on_usage``: gets whether a ready child is in use, each time that this changes.
     - ``relay``: lets other members reach the processes. Without it, only this machine can.
-    - ``replay``: decides what a log leads to, if two runs in a row have differed from it.
+    - ``replay``: applies a Raft log without rqlited, to find out which state it really produces. It
+      is used if a replica's file has differed from its log in two runs in a row.
     - ``spawn`` creates a process, and ``client`` the HTTP client for its host and port."""
 
     def __init__(
@@ -106,10 +112,12 @@ class Supervisor:
         self._runs: dict[str, Run] = {}
         self.worklists: Final = Worklists()
         self._differences: dict[str, list[Difference]] = {}
-        """For each incarnation whose last run has differed from its log, that difference and the
-        one of the run before."""
+        """By incarnation, how the database file differed from the Raft log in the last run,
+        preceded by the difference in the run before if that had one too. A run without a difference
+        removes the entry."""
         self._maintained: dict[str, trio.Event] = {}
-        """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
+        """The incarnations whose files :meth:`while_stopped` or :meth:`verify_stopped` is working
+        on, each with an event that is set when the work ends."""
         self.archiver: Archiver | None = None
         self._damaged = TTLCache[str, None](math.inf, DAMAGE_KEPT_S, trio.current_time)
         """The incarnations whose replicas were recently found damaged."""
@@ -134,9 +142,9 @@ class Supervisor:
     ) -> Exit:
         """Start an rqlited, and return its exit once it is reaped. A failed start is an exit too.
         ``on_ready`` is called at most once; ``on_progress`` whenever a long start advances before
-        that. Cancellation kills and reaps the process first. ``materialize`` gives a
-        ``bootstrap`` its origin; without it the database is empty.
-        ``from_history`` replaces a damaged snapshot."""
+        that. Cancellation kills and reaps the process first. ``materialize`` writes the initial
+        contents for a ``bootstrap``; without it the database is empty. ``from_history`` writes the
+        replacement for a damaged snapshot."""
         if spec.incarnation in self._runs:
             reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -155,7 +163,8 @@ class Supervisor:
         self.worklists.add(run)
         match self._differences.get(spec.incarnation):
             case [earlier, later] if later.lacks <= earlier.applied:
-                # The restart has not helped, so the fault may be in the entry and not in the disk.
+                # The file has differed from the log again although rqlited was restarted. So the
+                # cause may be a log entry that SQLite always rejects, and not this node's disk.
                 run.settles_through = later.applied
             case _:
                 pass
@@ -199,12 +208,15 @@ class Supervisor:
         return [*self._touched]
 
     async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> bool:
-        """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits
-        until it has ended. Returns whether it has run, and raises what ``work`` raises."""
+        """Call ``work`` in a thread, unless this replica's rqlited is running or other such work is
+        in progress. A start of rqlited waits until ``work`` has returned. Returns whether ``work``
+        was called, and propagates its exceptions."""
         return await self._maintain(incarnation, partial(threads.run, work))
 
     async def verify_stopped(self, files: ReplicaFiles) -> bool:
-        """Run :func:`verification.verify` as a start would, like :meth:`while_stopped`."""
+        """Verify the snapshot of a stopped replica, and compare it with its history, as a start
+        would (:func:`verification.verify`). Returns False, and does nothing, if the replica's files
+        are in use."""
         compare = None if self.archiver is None else self.archiver.compare
         return await self._maintain(files.incarnation, partial(verification.verify, files, compare))
 
@@ -232,22 +244,30 @@ class Supervisor:
         strong: bool = False,
         timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
     ) -> Probe:
-        """See :meth:`Run.probe`. All of it may take ``timeout`` seconds."""
+        """Return the applied index and the Raft state of this incarnation's rqlited, after a strong
+        read if ``strong`` is set. A failure, or no result within ``timeout`` seconds, is reported
+        in the :class:`Probe`."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Probe(ok=False, error="not running")
         return await current.probe(strong=strong, within=timeout)
 
     def started(self, incarnation: str, run: int) -> Run | None:
-        """Return this run if it is the current one, and has a process."""
+        """Return the incarnation's current :class:`Run` if it has the number ``run`` and its
+        process has been spawned, and otherwise None."""
         current = self._runs.get(incarnation)
         is_current = current is not None and current.spec.run == run and current.process is not None
         return current if is_current else None
 
-    # The next six methods run the effects on Raft ports, for a run from :meth:`started`.
+    # The next six methods execute those effects of the engine that send requests to Raft ports.
+    # Their ``run`` is a result of :meth:`started`.
 
     async def campaign(self, run: Run, within: float, leaders_seen: int) -> bool:
-        """This deposes any leader, so see :mod:`protocol.replica.election` first."""
+        """Make this rqlited start an election within ``within`` seconds, and return whether the
+        request was sent. It is not sent if the member's log lacks entries that its history has.
+
+        The election deposes any present leader, so read :mod:`protocol.replica.election` before you
+        call this."""
         if run.is_behind_history():
             return False
         return await raft.campaign(run, trio.current_time() + within, leaders_seen)
@@ -274,28 +294,30 @@ class Supervisor:
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float
     ) -> Reached:
-        """Take these node ids out of the Raft configuration that this member leads. All of it may
-        take ``within`` seconds."""
+        """Remove these node ids from the Raft configuration, which works only if this node's
+        rqlited is the leader. ``within`` is the timeout in seconds for the whole operation."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Reached(ok=False, error="not running")
         return await remove(current, node_ids, within)
 
     async def snapshot(self, incarnation: str, timeout: float) -> Reached:  # noqa: ASYNC109 (as above)
-        """Fold the WAL into the database file and read the applied index. This comes before a stop
-        that shall leave a sealed file."""
+        """Make rqlited take a snapshot, which checkpoints the WAL into the database file, and
+        return the applied index. A replica needs one before its stop in order to be sealed. If the
+        disk is critically full, a replicated database's process is killed instead."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Reached(ok=False, error="not running")
-        if current.spec.replicated and (need := self.config.reserve.critical(incarnation)):
-            # A statement may have failed already. The log still has it, but a snapshot would not.
-            current.abort("disk", need)
-            return Reached(ok=False, error=need)
+        if current.spec.replicated and (disk_error := self.config.reserve.critical(incarnation)):
+            # A statement may already have failed for lack of space. The log still has that
+            # statement, but a snapshot would lose it for good.
+            current.abort("disk", disk_error)
+            return Reached(ok=False, error=disk_error)
         return await current.snapshot(timeout)
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
-        """Record that this database's gate has closed for a hibernation (``quiet``), or has opened
-        again."""
+        """Record whether queries to this database are blocked because it is about to hibernate
+        (``quiet``). While they are, the node avoids requests that could disturb the hibernation."""
         if (current := self._runs.get(incarnation)) is not None:
             current.quiet = quiet and current.ready
 
@@ -312,15 +334,16 @@ class Supervisor:
         return tuple(run for run in self._runs.values() if run.process is not None)
 
     def outdated(self) -> list[Run]:
-        """The runs whose TLS identity follows from an older secret than the current one."""
+        """Return the runs whose TLS identity was derived from an earlier cluster secret than the
+        current one."""
         current = self.config.secret()
         return [run for run in self._runs.values() if run.secret not in (b"", current)]
 
     def pids(self) -> dict[str, int]:
-        """The running processes, by incarnation."""
+        """Return the pid of each rqlited process, by incarnation."""
         return {key: run.process.pid for key, run in self._runs.items() if run.process is not None}
 
     def resources(self) -> dict[str, Resources]:
-        """What each process uses now, by incarnation."""
-        found = {key: processes.resources(pid) for key, pid in self.pids().items()}
-        return {key: value for key, value in found.items() if value is not None}
+        """Return the resident memory and the CPU time of each rqlited process, by incarnation."""
+        by_incarnation = {key: processes.resources(pid) for key, pid in self.pids().items()}
+        return {key: value for key, value in by_incarnation.items() if value is not None}

@@ -28,14 +28,15 @@ _UNTIL: Final = dt.datetime(9999, 12, 31, 23, 59, 59, tzinfo=dt.UTC)
 
 
 def server_name(incarnation: str) -> str:
-    """The name that members send (SNI) and verify. It is a safe DNS label whatever the
-    incarnation's text contains."""
+    """Return the TLS server name of a database, which its members send (SNI) and verify. It is made
+    from a hash, so it is a valid DNS label whatever ``incarnation`` contains."""
     return f"inc-{hashlib.sha256(incarnation.encode()).hexdigest()[:24]}"
 
 
 def derive(secret: bytes, incarnation: str, generation: int) -> bytes:
-    """The key and the certificate of one generation, as one PEM file. ``secret`` is the cluster's.
-    The result must appear in no log, error or recording."""
+    """Return the private key and the certificate that the members of one generation of a database
+    share, as the contents of one PEM file. ``secret`` is the cluster secret. The result must appear
+    in no log, error or recording."""
     purpose = f"torpor raft identity {generation} {incarnation}".encode()
     seed = HKDF(hashes.SHA256(), 32, salt=None, info=purpose).derive(secret)
     key = Ed25519PrivateKey.from_private_bytes(seed)

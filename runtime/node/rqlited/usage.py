@@ -1,11 +1,11 @@
-"""Tracks who needs an rqlited, and stops and continues its process.
+"""Tracks who needs an rqlited, and pauses and resumes its process with SIGSTOP and SIGCONT.
 
 The engine decides when an unused process is paused (:mod:`protocol.replica.pause`). The resume does
 not wait for the engine: whoever begins to use the process sends SIGCONT. A request that was sent
 earlier waits in its socket meanwhile, so nobody has to wait for a resume either.
 
-There are three kinds of users. Gateway workers and the relay report when they begin and end, and
-the node's own requests pass :meth:`Usage.request`.
+There are three kinds of users. Gateway workers and the relay report when they begin and cease to
+need the process, and the node's own requests run inside :meth:`Usage.request`.
 """
 
 from __future__ import annotations
@@ -20,29 +20,33 @@ import trio
 from runtime.common.machine.directories import WalState
 
 LINGER_S: Final = 0.15
-"""A process counts as used for this long after its last user. A leader tells its followers of a
-commit within 0.1 s."""
+"""A process still counts as in use for this many seconds after its last user has finished. That
+leaves a leader time to notify its followers of a commit, which it does within 0.1 s."""
 BREAK_EVEN_S: Final = 0.6
-"""A pause and its resume cost about as much CPU time as an idle group takes in this time. So a
-leader whose last pause was shorter counts as used for this long."""
+"""Pausing and resuming a leader costs about as much CPU time as an idle Raft group uses in this
+many seconds. So after a pause that was shorter than this, the leader counts as in use for this long
+after its last user, instead of :data:`LINGER_S`."""
 MEMBERS: Final = "members"
-"""The user that stands for all connections from other members. A worker is named by its number."""
+"""The ``user`` for :meth:`Usage.set` that stands for all Raft connections from other members
+together. A gateway worker is identified by its number instead."""
 
 
 class Usage:
-    """The users of one run of rqlited."""
+    """Tracks who currently needs one rqlited process, and whether the process is paused."""
 
     def __init__(self) -> None:
         self.paused = False
-        """Whether the process takes no CPU time, and its files do not change."""
+        """Whether the engine has paused the replica and nobody has used it since, so that the
+        process takes no CPU time and its files do not change."""
         self.uses = 0
         """A count that grows with each use that may have changed the process's state."""
         self.used_at = 0.0
         """When the last use has begun or ended, on trio's clock."""
         self.wal_state: WalState | None = None
-        """See :attr:`runtime.node.rqlited.running.Run.wal_state`."""
+        """The WAL's size and modification time, cached during a pause, or None if they have to be
+        read again (:attr:`runtime.node.rqlited.running.Run.wal_state`)."""
         self.on_resume: Callable[[], None] | None = None
-        """Is called whenever a pause ends."""
+        """A callback that is called whenever a pause ends."""
         self._users: set[object] = set()
         self._changed = trio.Event()
         self._unused = False
@@ -61,12 +65,13 @@ class Usage:
             self.use()
 
     def use(self, *, changes: bool = True) -> None:
-        """Let the process run for at least :data:`LINGER_S` from now."""
+        """Resume the process if it is paused, and count it as in use for at least :data:`LINGER_S`
+        from now. Pass ``changes=False`` if this use cannot change the process's state."""
         if self._stopped is not None:
             # trio's Process does not signal a process that was reaped.
             self._stopped.send_signal(signal.SIGCONT)
-            has_paid = trio.current_time() >= self._stopped_at + BREAK_EVEN_S
-            self._linger_s = LINGER_S if has_paid else BREAK_EVEN_S
+            pause_was_worthwhile = trio.current_time() >= self._stopped_at + BREAK_EVEN_S
+            self._linger_s = LINGER_S if pause_was_worthwhile else BREAK_EVEN_S
         if self.paused and self.on_resume is not None:
             self.on_resume()
         self.paused = False
@@ -81,7 +86,9 @@ class Usage:
 
     @contextmanager
     def request(self, *, changes: bool) -> Generator[None]:
-        """Keep the process running for one request of the node."""
+        """Resume the process if it is paused, and count it as in use during the ``with`` block, in
+        which the node sends it a request. ``changes`` says whether that request may change its
+        state."""
         user = object()
         self._users.add(user)
         self.use(changes=changes)
@@ -92,12 +99,12 @@ class Usage:
             self.use(changes=changes)
 
     def idle_s(self) -> float:
-        """Return for how long nobody has needed the process."""
+        """Return the seconds since the process was last used, or 0 if it has a user now."""
         return 0.0 if self._users else trio.current_time() - self.used_at
 
     def pause(self, process: trio.Process | None) -> None:
-        """Begin a pause, and send SIGSTOP to ``process`` if there is one. Does nothing if a use has
-        begun since the engine has decided on the pause."""
+        """Mark the replica as paused, and send SIGSTOP to ``process`` unless that is None. Does
+        nothing if the process is in use again since the engine decided to pause it."""
         if not self._unused:
             return
         self.paused = True
@@ -107,8 +114,9 @@ class Usage:
             process.send_signal(signal.SIGSTOP)
 
     async def track(self, is_settled: Callable[[], bool], report: Callable[[bool], None]) -> None:
-        """Call ``report`` with whether the process is in use, each time that this changes. It is
-        also in use while it is not ``is_settled``. Runs until cancelled."""
+        """Call ``report(in_use)`` each time that the process becomes used or unused. It does not
+        become unused until ``is_settled()`` is true, even if it has no users. Runs until
+        cancelled."""
         self._report = report
         while True:
             self._changed = trio.Event()

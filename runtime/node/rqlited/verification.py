@@ -50,37 +50,40 @@ from runtime.common.pages.wal_view import ViewLost
 from runtime.node.rqlited.outcomes import OriginMissing
 
 FromHistory = Callable[[int, Path], Awaitable[None]]
-"""Durably writes the database as of this Raft index to this path. Raises :class:`OriginMissing` and
-OSError."""
+"""A function that rebuilds the database as of the given Raft index from its history, and writes it
+durably to the given path. Raises :class:`OriginMissing` and OSError."""
 Compare = Callable[[ReplicaFiles], Awaitable[None]]
 """Compares a stopped replica's snapshot with its history. Raises :class:`LacksWrites`,
 :class:`Diverged` and OSError."""
 Replay = Callable[[Path, Iterable[bytes]], None]
-"""Applies these commands to the file, which is alone in its directory. It passes over a batch that
-SQLite rejects, as rqlited does, but raises OSError for any failure of the machine."""
+"""A function that applies the commands of Raft log entries to a database file, which is alone in
+its directory. It skips a batch that SQLite rejects, as rqlited does, but raises OSError for any
+failure of the machine."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class Diverged(Exception):
-    """A replica lacks writes that its history has, and a repair could lose others."""
+    """Raised if a replica lacks writes that its history has, but has taken other writes since,
+    which a repair from history could lose."""
 
 
 class SyncFailed(OSError):
-    """A snapshot could not be synced. Linux then drops its changed pages and lets the next sync
-    succeed, so it counts as torn, and its rqlited has to end."""
+    """Raised if a snapshot could not be synced. Linux then drops the file's changed pages, and lets
+    the next sync succeed. So the snapshot counts as torn, and its rqlited has to be killed."""
 
 
 def mark(files: ReplicaFiles) -> None:
-    """Have the replica's snapshot verified: within a second if rqlited runs, and otherwise before
-    its next start."""
-    # If the disk takes no file, the damage is found again when the page is next read.
+    """Set the mark ``suspect``, so that the replica's snapshot is verified: within a second if
+    rqlited is running, and otherwise before its next start."""
+    # If the mark cannot be created, the damage is found again when the page is next read.
     with suppress(OSError):
         files.suspect.touch()
 
 
 def witnessed(files: ReplicaFiles) -> Anchor | None:
-    """Return what the witness says, or None if it is missing or unreadable."""
+    """Return the snapshot that the replica's ``witness.json`` records as checked and synced, or
+    None if that file is missing or unreadable."""
     try:
         return msgspec.json.decode(files.witness.read_bytes(), type=Anchor)
     except (OSError, ValueError, msgspec.MsgspecError):
@@ -88,15 +91,16 @@ def witnessed(files: ReplicaFiles) -> Anchor | None:
 
 
 def store_witness(files: ReplicaFiles, snapshot: Anchor | None) -> None:
-    """Record that the snapshot which :func:`sync` has returned lacks no write. This blocks. Raises
-    OSError."""
+    """Record in ``witness.json`` that ``snapshot``, a result of :func:`sync`, is durable and lacks
+    no write. Does nothing if it is None. This blocks. Raises OSError."""
     if snapshot is not None:
         write_atomic(files.witness, msgspec.json.encode(snapshot))
 
 
 def has_witness(files: ReplicaFiles) -> bool:
-    """Return whether the witness names the newest snapshot, with the contents that it has now."""
-    snapshot = _identify(files)
+    """Return whether ``witness.json`` records the replica's newest snapshot as checked and synced:
+    its index, term and ``state`` row must all match."""
+    snapshot = _newest_anchor(files)
     return snapshot is not None and snapshot == witnessed(files)
 
 
@@ -123,12 +127,14 @@ def may_be_torn(files: ReplicaFiles) -> bool:
 
 
 def is_trusted(files: ReplicaFiles) -> bool:
-    """Return whether rqlited may start without :func:`repair`."""
+    """Return whether the snapshot has been checked and synced, and is not marked as suspect or
+    unsynced, so that rqlited may start without :func:`repair`."""
     return has_witness(files) and not files.suspect.exists() and not files.unsynced.exists()
 
 
-def _identify(files: ReplicaFiles) -> Anchor | None:
-    """Return the position and the row of the newest snapshot, or None if it cannot be read."""
+def _newest_anchor(files: ReplicaFiles) -> Anchor | None:
+    """Return the Raft index and term of the newest snapshot, and the row of its table ``state``.
+    Returns None if the snapshot cannot be read."""
     try:
         return log_check.snapshot_anchor(files)
     except (OSError, ViewLost, outer.Damaged):
@@ -145,7 +151,7 @@ def sync(files: ReplicaFiles) -> Anchor | None:
     Raises:
         SyncFailed: The disk has reported an error.
     """
-    snapshot = _identify(files)
+    snapshot = _newest_anchor(files)
     if (paths := newest_snapshot(files)) is None:
         return None
     try:
@@ -173,14 +179,14 @@ async def verify(files: ReplicaFiles, compare: Compare | None = None) -> None:
     if (snapshot := newest_snapshot(files)) is None:
         return
     if is_unfinished(files):
-        raise LacksWrites("it was cut off while it was made, and cannot be verified")
+        raise LacksWrites("it was interrupted while it was being written, and cannot be verified")
     await threads.run(log_check.verify_snapshot, files, abandon_on_cancel=True)
     await threads.run(outer.verify, snapshot[0], abandon_on_cancel=True)
     if not has_witness(files):
         if compare is not None:
             await compare(files)
         await threads.run(store_witness, files, await threads.run(sync, files))
-    # A snapshot that the leader has sent meanwhile needs the mark for itself.
+    # Keep the mark if the leader has sent a newer snapshot meanwhile, which is still unverified.
     if newest_snapshot(files) == snapshot:
         files.suspect.unlink(missing_ok=True)
 
@@ -188,8 +194,9 @@ async def verify(files: ReplicaFiles, compare: Compare | None = None) -> None:
 async def repair(
     files: ReplicaFiles, from_history: FromHistory | None, compare: Compare | None
 ) -> None:
-    """Verify the snapshot of a stopped replica, and replace it if it is damaged or the disk cannot
-    read it. Raises OSError, :class:`Diverged`, and :class:`outer.Damaged` if it stays damaged."""
+    """Verify the snapshot of a stopped replica, and replace it from history if it is damaged or the
+    disk cannot read it. Raises OSError, :class:`Diverged`, and :class:`outer.Damaged` if it stays
+    damaged."""
     if not snapshot_directories(files):
         return  # The member is new, and has not received a snapshot yet.
     try:
@@ -197,7 +204,7 @@ async def repair(
             raise LacksWrites("it was not synced before a power cut or a crash")
         files.unsynced.unlink(missing_ok=True)
         if is_unfinished(files):
-            await threads.run(_finish, files)
+            await threads.run(_finish_checkpoint, files)
         if not is_trusted(files):
             await verify(files, compare)
     except (outer.Damaged, OSError) as damage:
@@ -218,8 +225,8 @@ async def repair(
 
 
 def _replace(files: ReplicaFiles, intact: Path) -> None:
-    """Put ``intact`` in the place of the newest snapshot's file. After a crash between two of these
-    steps, the snapshot is replaced again."""
+    """Replace the file of the newest snapshot with the file ``intact``. The snapshot is marked as
+    torn first, so that a crash in the middle makes the next start replace it again."""
     directory = snapshot_directories(files)[-1]
     _mark_torn(files)
     _set_size(directory / META, intact)
@@ -232,16 +239,16 @@ def _replace(files: ReplicaFiles, intact: Path) -> None:
 
 
 def _set_size(meta: Path, file: Path) -> None:
-    """Put the size of ``file`` into a snapshot's description, because Raft sends as many bytes as
-    that says."""
-    with suppress(ValueError):  # A torn description makes rqlited's start fail by itself.
-        described = json.loads(meta.read_bytes()) | {"Size": file.stat().st_size}
-        write_atomic(meta, json.dumps(described).encode())
+    """Write the size of ``file`` into ``meta``, the snapshot's ``meta.json``, because Raft sends a
+    follower as many bytes as that says."""
+    with suppress(ValueError):  # If meta.json is malformed, rqlited's start fails anyway.
+        metadata = json.loads(meta.read_bytes()) | {"Size": file.stat().st_size}
+        write_atomic(meta, json.dumps(metadata).encode())
 
 
-def _finish(files: ReplicaFiles) -> None:
-    """Complete the snapshot of a stopped replica, which :func:`is_unfinished`. A damaged one stays
-    unfinished. This blocks. Raises OSError."""
+def _finish_checkpoint(files: ReplicaFiles) -> None:
+    """Complete the unfinished snapshot of a stopped replica, by checkpointing the snapshot's WAL
+    into its file. A damaged snapshot stays unfinished. This blocks. Raises OSError."""
     snapshot = newest_snapshot(files)
     assert snapshot is not None
     file, wal = snapshot
@@ -254,11 +261,12 @@ def _finish(files: ReplicaFiles) -> None:
 
 def settle(files: ReplicaFiles, applied: int, replay: Replay) -> None:
     """Replay a stopped replica's log up to the index ``applied`` without rqlited, and store the
-    result as the anchor of later comparisons. This blocks. Raises OSError.
+    resulting ``state`` row as the starting point for later comparisons of the database file with
+    the log. This blocks. Raises OSError.
 
-    :mod:`runtime.common.pages.log_check` assumes that SQLite accepts every batch. One that it
-    rejects on every member, such as a sandbox's edit for another version of a page, would otherwise
-    restart the replica for ever."""
+    :mod:`runtime.common.pages.log_check` assumes that SQLite accepts every batch. A batch that
+    SQLite rejects on every member, such as a sandbox's edit for another version of a page, would
+    otherwise make the node restart the replica again and again."""
     directory = files.temporary / "settling"
     copy = directory / "db.sqlite"
     try:

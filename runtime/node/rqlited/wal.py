@@ -24,34 +24,38 @@ _FIRST_PAGE: Final = struct.Struct(">16sH10xI4xI")
 """The fields that are read from the first page: the magic string, the page size, the number of
 pages, and the number of free pages."""
 _MAGIC: Final = b"SQLite format 3\0"
-_NUMBERS: Final = 4_096
-"""Each block of the index begins with the page numbers of so many frames."""
-_BLOCK: Final = 32_768
-"""Bytes of a block."""
-_HEAD: Final = 34
-"""In the first block, the header of the index takes the place of so many numbers."""
+_FRAMES_PER_BLOCK: Final = 4_096
+"""The WAL index consists of blocks. Each begins with an array that has the page numbers of this
+many WAL frames."""
+_BLOCK_BYTES: Final = 32_768
+"""The size of one block of the WAL index, in bytes."""
+_HEADER_SLOTS: Final = 34
+"""In the first block, the header of the WAL index takes the place of this many page numbers, of
+four bytes each."""
 _LOG_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
 
 
 def size(files: ReplicaFiles) -> int:
-    """Return the bytes of the pages in use, running or not. Free pages do not count, since they are
-    reused first. Raises OSError if there is no database, or if it changes during the read."""
+    """Return the total size in bytes of the database's pages that are in use, whether rqlited is
+    running or not. Free pages do not count, since SQLite reuses them before the file grows. Raises
+    OSError if there is no database, or if it changes during the read."""
     frame, page = _newest_first_page(files.wal_index) if files.wal_bytes else (0, 0)
     if frame:
-        at = _LOG_HEADER + (frame - 1) * (_FRAME_HEADER + page) + _FRAME_HEADER
-        found = _read(files.wal, at, _FIRST_PAGE.size)
+        offset = _LOG_HEADER + (frame - 1) * (_FRAME_HEADER + page) + _FRAME_HEADER
+        header = _read(files.wal, offset, _FIRST_PAGE.size)
     else:
-        found = _read(files.database, 0, _FIRST_PAGE.size)
-    if len(found) != _FIRST_PAGE.size or not found.startswith(_MAGIC):
+        header = _read(files.database, 0, _FIRST_PAGE.size)
+    if len(header) != _FIRST_PAGE.size or not header.startswith(_MAGIC):
         raise OSError(f"{files.database} changes while it is read")
-    _magic, page, pages, free = _FIRST_PAGE.unpack(found)
+    _magic, page, pages, free = _FIRST_PAGE.unpack(header)
     return (pages - free) * _page_bytes(page)
 
 
 def changed_bytes(files: ReplicaFiles) -> int:
-    """Return the bytes of the different pages in the WAL of a running replica, including those that
-    have been cut off the database since. Raises OSError."""
+    """Return the total size in bytes of the distinct pages in the WAL of a running replica. A page
+    that was written several times counts once, and pages that have since been truncated from the
+    database count too. Raises OSError."""
     with files.wal_index.open("rb", buffering=0) as index:
         page, last = _page_size_and_last_frame(index.fileno())
         numbers = set[int]()
@@ -86,15 +90,16 @@ def _page_size_and_last_frame(index: int) -> tuple[int, int]:
 
 
 def _page_numbers(index: int, last: int) -> Iterator[tuple[int, array[int]]]:
-    """Yield the last frame of each block of the index, and the page numbers of its frames. Both
-    blocks and frames are in descending order, from the frame ``last``."""
-    for block in range((last + _HEAD - 1) // _NUMBERS, -1, -1):
-        begin = 0 if block else _HEAD
-        end = min(_NUMBERS, last + _HEAD - block * _NUMBERS)
-        data = os.pread(index, 4 * (end - begin), block * _BLOCK + 4 * begin)
+    """For each block of the WAL index, yield the number of its last frame and the page numbers of
+    its frames. Both blocks and frames are in descending order, beginning at the frame ``last``.
+    ``index`` is a file descriptor."""
+    for block in range((last + _HEADER_SLOTS - 1) // _FRAMES_PER_BLOCK, -1, -1):
+        begin = 0 if block else _HEADER_SLOTS
+        end = min(_FRAMES_PER_BLOCK, last + _HEADER_SLOTS - block * _FRAMES_PER_BLOCK)
+        data = os.pread(index, 4 * (end - begin), block * _BLOCK_BYTES + 4 * begin)
         if len(data) % 4:
             raise OSError("the index of the write-ahead log is not made yet")
-        yield block * _NUMBERS + end - _HEAD, array("I", data)[::-1]
+        yield block * _FRAMES_PER_BLOCK + end - _HEADER_SLOTS, array("I", data)[::-1]
 
 
 def _page_bytes(page: int) -> int:
@@ -121,29 +126,33 @@ SHARED_LOCK: Final = range((1 << 30) + 2, (1 << 30) + 512)
 WRITE_LOCK: Final = range(120, 121)
 CHECKPOINT_LOCK: Final = range(121, 122)
 READ_LOCKS: Final = range(123, 128)
-"""One byte for each read mark."""
+"""The lock bytes of the five read marks. A reader locks the byte of the mark that records the last
+WAL frame which it sees."""
 CONNECTION_LOCK: Final = range(128, 129)
 """Every process that has the database open holds this lock."""
 
 
 @frozen
 class Readers:
-    """The readers of a database at one moment. Each holds a lock on one read mark."""
+    """How far the oldest read transaction of a database is behind the end of its WAL, at one
+    moment."""
 
     newest: int
-    """The last frame of the write-ahead log."""
+    """The number of the last frame in the write-ahead log."""
     oldest: int | None
-    """The last frame that the reader with the oldest state sees; None if nobody reads."""
+    """The number of the last WAL frame that the oldest read transaction sees, or None if there is
+    no read transaction."""
 
 
 def readers(files: ReplicaFiles) -> Readers:
-    """Return the current readers. Raises OSError if the database is not open."""
+    """Return the end of the WAL, and the position in it of the oldest current reader. Raises
+    OSError if the database is not open."""
     descriptor = os.open(files.wal_index, os.O_RDONLY | os.O_CLOEXEC)
     try:
         index = os.pread(descriptor, _MARKS_AT + _MARKS.size, 0)
         (newest,) = _HEADER.unpack_from(index)
         marks = _MARKS.unpack_from(index, _MARKS_AT)
-        seen = [
+        locked_marks = [
             mark
             for slot, mark in enumerate(marks)
             if holder(descriptor, READ_LOCKS[slot : slot + 1]) is not None
@@ -152,33 +161,35 @@ def readers(files: ReplicaFiles) -> Readers:
         raise OSError("the index of the write-ahead log is not made yet") from error
     finally:
         os.close(descriptor)
-    return Readers(newest, min(seen, default=None))
+    return Readers(newest, min(locked_marks, default=None))
 
 
 def holder(descriptor: int, byte_range: range) -> int | None:
     """Return the pid of one process that has locked any of these bytes, or None if none has. The
     pid is not positive if it is unknown. The locks of this descriptor do not count."""
-    kind, *_, pid = _control(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, byte_range)
+    kind, *_, pid = _lock_command(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, byte_range)
     return None if kind == fcntl.F_UNLCK else pid
 
 
 def lock(descriptor: int, byte_range: range) -> None:
-    """Keep everybody from locking these bytes exclusively, until :func:`unlock` or until the
-    descriptor is closed. Raises BlockingIOError if somebody has such a lock."""
-    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, byte_range)
+    """Take a shared lock on these bytes, so that nobody else can lock them exclusively, until
+    :func:`unlock` or until the descriptor is closed. Raises BlockingIOError if somebody has an
+    exclusive lock on them."""
+    _lock_command(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, byte_range)
 
 
 def unlock(descriptor: int, byte_range: range) -> None:
-    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_UNLCK, byte_range)
+    _lock_command(descriptor, fcntl.F_OFD_SETLK, fcntl.F_UNLCK, byte_range)
 
 
-def _control(descriptor: int, command: int, kind: int, byte_range: range) -> tuple[int, ...]:
+def _lock_command(descriptor: int, command: int, kind: int, byte_range: range) -> tuple[int, ...]:
     request = _FLOCK.pack(kind, os.SEEK_SET, byte_range.start, len(byte_range), 0)
     return _FLOCK.unpack(fcntl.fcntl(descriptor, command, request))
 
 
 _PROGRESS: Final = struct.Struct("=12xB3xI12x4s92xI")
-"""The fields of the WAL index for :class:`Index`, after whether it is initialized."""
+"""The fields that :func:`read_index` reads from the WAL index: whether it is initialized, and then
+the three fields of :class:`Index`."""
 _SALT_AT: Final = 16
 """The offset of the first salt in the header of the WAL."""
 
@@ -189,7 +200,8 @@ class Index:
 
     frames: int
     resets: int
-    """The first salt, to which SQLite adds one each time that it begins the WAL anew."""
+    """A counter of the WAL's resets. It is the WAL's first salt, to which SQLite adds one each time
+    that it starts writing the WAL from the beginning again."""
     checkpointed: int
     """How many of the frames a checkpoint has begun to copy into the database file."""
 
@@ -204,7 +216,8 @@ def read_index(descriptor: int) -> Index:
 
 
 def has_its_frames(files: ReplicaFiles, descriptor: int) -> bool:
-    """Return whether the WAL is the one that the index with this descriptor describes. No
-    checkpoint may run meanwhile. Raises OSError."""
+    """Return whether the WAL file still has the frames that the WAL index lists, judging by the
+    salt in its header. ``descriptor`` is that of the index. No checkpoint may run meanwhile. Raises
+    OSError."""
     index = read_index(descriptor)
     return not index.frames or _read(files.wal, _SALT_AT, 4) == index.resets.to_bytes(4)

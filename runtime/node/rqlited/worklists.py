@@ -1,4 +1,5 @@
-"""Decides which runs a monitor has to check, so that none polls a paused replica.
+"""Decides which rqlited processes (runs) each monitor has to check, so that no monitor polls a
+paused replica.
 
 Most replicas of a node are paused, and a paused rqlited changes nothing. So each monitor has a
 *worklist*, like a work queue of Kubernetes' controllers. A run stays on it while it is in use, and
@@ -20,7 +21,8 @@ from runtime.node.rqlited.running import Run
 
 
 class Worklist:
-    """The runs that one monitor has to check. :meth:`Worklists.create` makes one."""
+    """The rqlited processes that one monitor has to check in its next round. Create it with
+    :meth:`Worklists.create`."""
 
     def __init__(self, owner: Worklists, on_exit: Callable[[Run], object]) -> None:
         self._owner = owner
@@ -55,12 +57,12 @@ class Worklists:
         self.runs: set[Run] = set()
         """The runs that have not ended."""
         self._watches: dict[Run, ExitStack] = {}
-        """The watches of the directories of paused runs."""
+        """The inotify watches on the directories of each paused run."""
         self._lists: list[Worklist] = []
 
     def create(self, on_exit: Callable[[Run], object] = lambda _run: None) -> Worklist:
-        """Return a new worklist, which has all present runs. ``on_exit`` gets each run that has
-        ended, so that the monitor can drop what it knows about it."""
+        """Return a new worklist, which begins with all current runs. ``on_exit`` is called with
+        each run that ends, so that the monitor can discard its state for that run."""
         worklist = Worklist(self, on_exit)
         self._lists.append(worklist)
         for run in self.runs:
@@ -82,7 +84,8 @@ class Worklists:
             worklist.remove(run)
 
     def watch(self, run: Run) -> bool:
-        """Watch the directories of a paused run, and return whether that is possible."""
+        """Watch the directories of a paused run with inotify, so that any access to its files puts
+        it back on all worklists. Returns False if the watches cannot be set up."""
         if run not in self._watches:
             files = run.files
             requeue = partial(self._requeue, run)

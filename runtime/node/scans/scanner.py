@@ -1,12 +1,12 @@
 """Scans many databases, without changing or waking any.
 
 The node that got the request shares the databases among their live members. Each member gives a
-sandbox (:mod:`runtime.sandbox.scan`) read-only descriptors of one database after
-the other: of its sealed file if it hibernates, of rqlited's files if this member leads it, or else
-of a file built from history. A database whose member fails goes to its next one.
+sandbox (:mod:`runtime.sandbox.scan`) read-only descriptors of one database after the other: of its
+sealed file if it hibernates, of rqlited's files if this member leads it, or else of a file built
+from history. If a member cannot read a database, the database's next member tries.
 
-A scan may outlast any request between nodes. So it is a job, which its requester polls, and
-which ends when nobody does.
+A scan may outlast any request between nodes. So it is a job, which its requester polls, and which
+ends when the polls stop.
 
 See ``specs/design/migrations.md#scans``.
 """
@@ -54,18 +54,22 @@ from runtime.node.rqlited.running import Run
 SANDBOXES: Final = max(1, cores.usable() // 2)
 """How many sandboxes the jobs of one application share. The other cores are left for clients."""
 _PIECE: Final = bounds.REQUEST_BYTES // 2
-"""The most bytes of an order or of its progress in one request or response between nodes."""
+"""The maximum number of bytes of a job's description or results in one message between nodes.
+Longer ones are sent in pieces."""
 _ENVELOPE_BYTES: Final = 16 << 10
-"""The room that a sandbox's message has beside its data."""
+"""The bytes that a sandbox's reply may have in addition to the limit on its result data."""
 _POLL_S: Final = 2.0
 _REQUEST_S: Final = 15.0
 _UNUSED_S: Final = 30.0
-"""A job that nobody polls, and a sandbox without a job, end after this time at the latest."""
+"""A job is cancelled if its requester has not polled it for this long. An idle sandbox is also
+ended after at most this time."""
 _GRACE_S: Final = 5.0
-"""SQLite notices a deadline only between two instructions, so a sandbox is killed this long after
-its deadline."""
+"""How long after its deadline a sandbox is killed. SQLite should stop by itself, but it checks the
+deadline only between two instructions of its virtual machine."""
 COMMITTING: Final = "it is committing a large change: try again later"
-"""The error of a task that runs no SQL, if the leader's file cannot be verified for that reason."""
+"""The error for a database whose leader is busy applying a large write, so that its file cannot be
+checked against its log. Only tasks that run no SQL get it. Others read the database's history
+instead."""
 
 R = TypeVar("R")
 
@@ -73,14 +77,16 @@ log = structlog.stdlib.get_logger("scans")
 
 
 class _Order(Struct, Generic[T]):
-    """A job for one member."""
+    """The part of a scan that one node has to do: a task, and the databases on which to run it."""
 
     app: str
     task: T
     databases: dict[str, Version]
-    """By incarnation, the requester's version of each record."""
+    """The databases to read. Each incarnation maps to the version of its record that the requester
+    has. A member with an older version does not read the database."""
     redirects: bool
-    """A follower may name its leader instead of a finding."""
+    """Whether a member that is a follower may respond with the database's leader, instead of
+    reading the database itself."""
 
 
 class _Poll(Struct):
@@ -93,7 +99,9 @@ class _Poll(Struct):
 
 
 class _Progress(Struct, Generic[F]):
-    """What a job has found since it last reported, by incarnation."""
+    """The results of a job since its last report. By incarnation, ``findings`` has the results, and
+    ``leaders`` the nodes that should read a database instead. ``on_empty`` is the task's error on
+    an empty database."""
 
     findings: dict[str, F] = {}
     leaders: dict[str, Peer] = {}
@@ -114,9 +122,9 @@ class _Job(Generic[F]):
     progress: _Progress[F]
     order: bytes = b""
     unsent: bytearray = field(factory=bytearray)
-    """The rest of the encoded progress that is being reported."""
+    """The bytes of the current progress report that the requester has not fetched yet."""
     complete: trio.Event = field(factory=trio.Event)
-    """The whole order has arrived."""
+    """Set when all pieces of the job's description, ``order``, have arrived."""
     done: trio.Event = field(factory=trio.Event)
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 
@@ -127,7 +135,8 @@ class SandboxEnded(Exception):
 
 @define(eq=False)
 class ScanSandbox(Generic[T, F]):
-    """A process for one application. Nothing that it sends is trusted beyond that application."""
+    """A sandbox process that runs scans for one application. A tenant's data may have compromised
+    it, so its replies are used only for that application."""
 
     program: Program[T, F]
     process: subprocess.Popen[bytes]
@@ -135,20 +144,21 @@ class ScanSandbox(Generic[T, F]):
 
     @classmethod
     async def start(cls, program: Program[T, F], limits: Limits) -> ScanSandbox[T, F]:
-        """Raises OSError."""
+        """Start the program's process, without waiting until it is ready. Raises OSError."""
         process, ours = spawn(program.module, msgspec.json.encode(limits).decode())
         return cls(program, process, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
 
     async def ready(self) -> None:
-        """Raises OSError."""
+        """Wait until the process reports that it has started. Raises OSError if it does not."""
         with trio.move_on_after(STARTS_S), suppress(SandboxEnded):
             await self._receive(_ENVELOPE_BYTES)
             return
         raise OSError(0, "the process that reads the databases did not start")
 
     async def run(self, message: T | str, files: Sequence[int], task: T) -> F:
-        """Send a task, or the name and the files of a database to do it for. Raises
-        :class:`SandboxEnded`."""
+        """Send the sandbox one message, and return its result. If ``message`` is the task, the
+        sandbox keeps it and runs it on an empty database. If it is a database's name, the sandbox
+        runs the task on the descriptors ``files``. Raises :class:`SandboxEnded`."""
         limit = self.program.result_bytes(task) + _ENVELOPE_BYTES
         return await self.request(message, files, task.seconds, self.program.finding, limit)
 
@@ -167,12 +177,12 @@ class ScanSandbox(Generic[T, F]):
         raise SandboxEnded(f"its SQL takes longer than {seconds:g} s")
 
     async def _receive(self, limit: int) -> bytes:
-        (size,) = LENGTH.unpack(await self._exactly(LENGTH.size))
+        (size,) = LENGTH.unpack(await self._receive_exactly(LENGTH.size))
         if size > limit:
             raise SandboxEnded
-        return await self._exactly(size)
+        return await self._receive_exactly(size)
 
-    async def _exactly(self, size: int) -> bytes:
+    async def _receive_exactly(self, size: int) -> bytes:
         data = bytearray()
         while len(data) < size:
             if not (more := await self.channel.socket.recv(size - len(data))):
@@ -188,14 +198,14 @@ class ScanSandbox(Generic[T, F]):
 
 
 class Scanner(Generic[T, F]):
-    """Both sides of a scan.
+    """Distributes scans among the nodes, and runs the parts that nodes assign to this one.
 
     Args:
         program: The kind of scan.
-        state: The engine's. It is only read.
-        run_of: The rqlited of an incarnation, if it starts or runs.
-        live: The nodes that are live.
-        limits: Those of this node's sessions.
+        state: The engine's state, which is only read.
+        run_of: Returns the local rqlited process of an incarnation, if it is starting or running.
+        live: Returns the peer ids of the nodes that are live.
+        limits: The limits on SQL, which are the same as for this node's sessions.
         tasks: A nursery that outlives all callers.
         start_sandbox: See :meth:`ScanSandbox.start`.
     """
@@ -230,48 +240,53 @@ class Scanner(Generic[T, F]):
         self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
             lambda: trio.CapacityLimiter(SANDBOXES)
         )
-        """The slots for sandboxes, by application and by whether the task runs SQL. So a quick task
-        does not wait for a slow one."""
+        """Limits the number of running sandboxes for each pair of an application and whether the
+        task runs SQL. The second key keeps a quick task without SQL from waiting for a slow one."""
         self._idle: dict[str, ScanSandbox[T, F]] = {}
         """The idle sandbox that is kept for each application."""
-        self._known: dict[str, tuple[tuple[Version, bytes], F]] = {}
-        """The finding about each hibernating database, for a version of its record and a task."""
+        self._cached_findings: dict[str, tuple[tuple[Version, bytes], F]] = {}
+        """A cache of results for hibernating databases, by incarnation. An entry is valid only for
+        the version of the database's record and the digest of the task that are stored with it."""
         network.serve(program.name, self._serve)
 
     # The requester.
 
     async def run(self, records: Iterable[Record], task: T) -> Report[F]:
-        """Do a task for these databases of one application.
+        """Run a task on these databases, which belong to one application, and return their results.
 
-        A task that runs no SQL costs nothing for a database that has hibernated since the last
-        such call."""
+        If the task runs no SQL, its results for hibernating databases are cached until they
+        wake."""
         began = clock.monotonic()
         digest = hashlib.sha256(encode(task)).digest()
-        asked = {record.incarnation: record for record in records}
-        found: dict[str, F] = {}
-        for key, record in asked.items():
-            valid_for, finding = self._known.get(key, (None, None))
+        requested = {record.incarnation: record for record in records}
+        findings: dict[str, F] = {}
+        for key, record in requested.items():
+            valid_for, finding = self._cached_findings.get(key, (None, None))
             if finding is not None and valid_for == (record.version, digest) and not task.runs:
-                found[key] = finding
+                findings[key] = finding
         report = Report[F]([])
-        await self._share(
-            [record for key, record in asked.items() if key not in found], task, found, report
+        await self._distribute(
+            [record for key, record in requested.items() if key not in findings],
+            task,
+            findings,
+            report,
         )
-        for key in self._known.keys() - self._state.records.keys():
-            del self._known[key]
-        for key in asked.keys() & self._state.records.keys():
-            record = asked[key]
-            finding = found[key]
+        for key in self._cached_findings.keys() - self._state.records.keys():
+            del self._cached_findings[key]
+        for key in requested.keys() & self._state.records.keys():
+            record = requested[key]
+            finding = findings[key]
             report.databases.append(replace(finding, database=record.creation.name))
             is_stable = record.phase == "hibernating" and finding.error != COMMITTING
             if is_stable and finding.readable and not task.runs:
-                self._known[key] = (record.version, digest), finding
+                self._cached_findings[key] = (record.version, digest), finding
         report.databases.sort(key=lambda database: database.database)
         report.seconds = clock.monotonic() - began
         return report
 
     async def of_file(self, database: DatabaseName, path: Path, task: T) -> F:
-        """Do a task for a file on this node that is about to become this database."""
+        """Run a task on the local file ``path``, which is about to be imported as ``database``, and
+        return the result."""
         async with self._slots[database.app, task.runs]:
             sandbox = None
             try:
@@ -288,9 +303,9 @@ class Scanner(Generic[T, F]):
     async def request(
         self, app: str, message: object, seconds: float, reply: type[R], limit: int
     ) -> R:
-        """Send any other message of the program to a sandbox on this node, which the application's
-        next task can then use. Returns its response, of at most ``limit`` bytes. Raises OSError if
-        no sandbox starts, and :class:`SandboxEnded`."""
+        """Send ``message``, which is not a task, to a new sandbox on this node, and return its
+        response of the type ``reply`` and at most ``limit`` bytes. The sandbox is then kept for the
+        application's next scan. Raises OSError if no sandbox starts, and :class:`SandboxEnded`."""
         async with self._slots[app, True]:
             sandbox = await self._start_sandbox()
             try:
@@ -302,27 +317,30 @@ class Scanner(Generic[T, F]):
                 if sandbox is not None:
                     await sandbox.end()
 
-    async def _share(
-        self, records: list[Record], task: T, found: dict[str, F], report: Report[F]
+    async def _distribute(
+        self, records: list[Record], task: T, findings: dict[str, F], report: Report[F]
     ) -> None:
-        """Fill in ``found`` and ``report.on_empty``."""
+        """Divide the databases among their live members, and have those run the task. A database
+        that one member cannot read goes to the next. The results are stored in ``findings`` by
+        incarnation, and the task's error on an empty database in ``report.on_empty``."""
         me = self._state.config.peer
         live = self._live() | {me}
         # If a database has no live member, this node tries it, because the bucket may still have
         # its data.
         untried = {
-            record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
+            record.incarnation: [member for member in record.peers if member in live] or [me]
+            for record in records
         }
 
         async def job(peer: Peer, order: _Order[T]) -> None:
             try:
                 async for progress in self._follow(peer, order):
-                    found.update(progress.findings)
+                    findings.update(progress.findings)
                     report.on_empty = report.on_empty or progress.on_empty
                     leaders.update(progress.leaders)
             except (PeerUnreachable, PeerRejected, msgspec.MsgspecError) as error:
                 for key in order.databases:
-                    found.setdefault(key, self._finding(error=f"it could not be read: {error}"))
+                    findings.setdefault(key, self._finding(error=f"it could not be read: {error}"))
 
         versions = {record.incarnation: record.version for record in records}
         leaders: dict[str, Peer] = {}
@@ -343,15 +361,16 @@ class Scanner(Generic[T, F]):
             for peer, keys in shares.items():
                 for key in (incarnation for incarnation in keys if incarnation not in leaders):
                     untried[key].remove(peer)
-                    finding = found.setdefault(
-                        key, self._finding(error="its member gave no result")
+                    finding = findings.setdefault(
+                        key, self._finding(error="the node that read it gave no result")
                     )
                     if finding.readable or not untried[key]:
                         del untried[key]
             first = False
 
     async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
-        """Start a job, and give its results until it is done."""
+        """Start a job on the node ``peer``, poll it, and yield its progress reports until it is
+        done."""
         encoded = encode(order)
         job = randomness.name()
         at = 0
@@ -382,7 +401,7 @@ class Scanner(Generic[T, F]):
             raise PeerRejected("the scan has ended on that node")
         if job is None:
             job = self._jobs[key] = _Job(_Progress[F]())
-            self._tasks.start_soon(self._keep, key, job)
+            self._tasks.start_soon(self._run_job, key, job)
         job.scope.deadline = trio.current_time() + _UNUSED_S
         job.order += poll.piece
         if len(job.order) < poll.size:
@@ -401,7 +420,7 @@ class Scanner(Generic[T, F]):
             job.scope.cancel()
         return encode(_Polled(piece, last=not job.unsent))
 
-    async def _keep(self, key: tuple[Peer, str], job: _Job[F]) -> None:
+    async def _run_job(self, key: tuple[Peer, str], job: _Job[F]) -> None:
         """Run a job, and keep its results until they are fetched or nobody polls."""
         with job.scope:
             await job.complete.wait()
@@ -423,17 +442,18 @@ class Scanner(Generic[T, F]):
             await self._work(order, progress)
 
     async def _work(self, order: _Order[T], progress: _Progress[F]) -> None:
-        """Take databases from the order, until it has none left."""
+        """Take databases from ``order`` one by one until none is left, run the task on each, and
+        add the results to ``progress``. A sandbox that crashes is replaced."""
         while True:
             sandbox = self._idle.pop(order.app, None)
             key = ""
-            used = sandbox is not None
+            was_idle = sandbox is not None
             try:
                 if sandbox is None:
                     sandbox = await self._start_sandbox()
                     await sandbox.ready()
-                empty = await sandbox.run(order.task, (), order.task)
-                progress.on_empty = empty.error
+                on_empty = await sandbox.run(order.task, (), order.task)
+                progress.on_empty = on_empty.error
                 while order.databases:
                     key, version = order.databases.popitem()
                     await self._read(sandbox, key, version, order, progress)
@@ -441,7 +461,7 @@ class Scanner(Generic[T, F]):
             except (SandboxEnded, OSError) as error:
                 if key:
                     progress.findings[key] = self._finding(error=str(error))
-                elif not used:
+                elif not was_idle:
                     progress.on_empty = str(error) if isinstance(error, SandboxEnded) else ""
                     failure = self._finding(error=f"it could not be read: {error}")
                     progress.findings |= dict.fromkeys(order.databases, failure)
@@ -477,14 +497,15 @@ class Scanner(Generic[T, F]):
         order: _Order[T],
         progress: _Progress[F],
     ) -> None:
-        """Add the finding for one database to ``progress``, or its leader. Raises
+        """Run the task on the database with the incarnation ``key``, and add the result to
+        ``progress``. If this node is a follower, it may add the leader's peer id instead. Raises
         :class:`SandboxEnded`."""
         record = self._state.records.get(key)
         run = self._run_of(key)
         if record is None or record.creation.app != order.app or record.version < version:
             progress.findings[key] = self._finding(error="its member is not up to date: try again")
             return
-        on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
+        run_on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
         files = self._directories.replica(record.creation.internal, key)
         finding = self._finding()
         with suppress(OSError, RqliteError):
@@ -499,24 +520,26 @@ class Scanner(Generic[T, F]):
                         raise
                     finding = self._finding(readable=True, error=COMMITTING)
                 else:
-                    finding = await on(files.database, files.wal, files.wal_index)
+                    finding = await run_on(files.database, files.wal, files.wal_index)
             elif run is not None and run.leader and order.redirects:
                 for member in record.members:
                     if record.node_id(member) == run.leader and member.peer in self._live():
                         progress.leaders[key] = member.peer
                         return
             elif record.seal is not None:
-                kept = await threads.run(sealed_files.load, files)
-                if kept is not None and kept.seal == record.seal:
-                    finding = await on(files.database)
+                sealed_file = await threads.run(sealed_files.load, files)
+                if sealed_file is not None and sealed_file.seal == record.seal:
+                    finding = await run_on(files.database)
                     finding = (
-                        finding if is_sealed(str(files.database), kept.stamp) else self._finding()
+                        finding
+                        if is_sealed(str(files.database), sealed_file.stamp)
+                        else self._finding()
                     )
         if not finding.readable:
             path = self._directories.data_dir / past.DIRECTORY / f"{key}.{randomness.name()}"
             try:
                 await self._histories.materialize_present(record, path, wake=self._program.wakes)
-                finding = await on(path)
+                finding = await run_on(path)
             except (HistoryError, OSError) as error:
                 finding = self._finding(error=f"it could not be read: {error}")
             finally:

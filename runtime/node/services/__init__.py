@@ -1,6 +1,7 @@
 """The interface between the node and its features, and the services on which all of them rely.
 
-- ``service`` is what a feature gives to the node, and ``local_node`` is what it gets. Start there.
+- ``service`` is the interface that a feature implements for the node. ``local_node`` gives a
+  feature access to the engine, the network and the other features. Start with these two.
 - ``audit`` is the audit log.
 - ``cluster_time`` derives one time from the nodes' wall clocks.
 """

@@ -35,11 +35,13 @@ from runtime.node.services.service import Service, handles
 
 FILE: Final = "audit.db"
 KEPT: Final = 100_000
-"""The number of entries that are kept in each partition."""
+"""The number of entries that are kept in each partition of the log. A partition has the entries of
+callers with the same application and scope; see :meth:`AuditLog.record`."""
 PENDING: Final = 10_000
-"""The number of changes that may wait for the disk, and also that of other entries."""
+"""The capacity of each of the two queues (changes, and all other entries) in which entries wait to
+be written to the disk. A full queue drops its oldest entry."""
 RETRY_S: Final = 5.0
-_LONGEST: Final = 256
+_MAX_ARGUMENT_CHARACTERS: Final = 256
 """The length, in characters, at which a string argument is cut off."""
 _SECRET: Final = re.compile(r"(torpor_[0-9a-f]{8}_|eyJ)[\w.-]{16,}")
 """Matches an API key or a token. A caller may pass one by mistake in place of an id or a name, and
@@ -55,19 +57,23 @@ _SCHEMA: Final = """
 log = structlog.stdlib.get_logger("audit")
 
 Rows = list[tuple[int, AuditEntry]]
-"""Pairs of a time in microseconds and an entry. The time is unique within a node."""
+"""Audit entries, each with its time in microseconds. No two entries of a node have the same
+time."""
 
 
 class Archived(NamedTuple):
-    """The result of a search in the bucket. Each row has a time, a peer id and an entry."""
+    """The audit entries that a search has found in the backup bucket. Each row has the time in
+    microseconds, the peer id of the node that recorded the entry, and the entry."""
 
     rows: list[tuple[int, str, AuditEntry]]
     is_complete: bool
 
 
-def time_limit(wanted: ReadAudit, peer: str) -> int:
-    """Return the time, in microseconds, before which a node's entries follow the query's cursor."""
-    at, _, cursor_peer = wanted.cursor.partition("-")
+def time_limit(query: ReadAudit, peer: str) -> int:
+    """Return the time, in microseconds, that an entry of the node ``peer`` must precede to be on
+    the requested page. Pages go back in time, and the cursor is the time and the peer id of the
+    last entry of the previous page."""
+    at, _, cursor_peer = query.cursor.partition("-")
     return int(at) + (peer < cursor_peer) if at else 2**63 - 1
 
 
@@ -79,21 +85,27 @@ class AuditLog(Service):
         self._me = node.peer
         self._path = node.data_dir / FILE
         self._changes: deque[tuple[str, AuditEntry]] = deque(maxlen=PENDING)
-        """The changes that wait for the disk, each with its partition."""
+        """The entries about changes that are not written to the disk yet, each with the name of its
+        partition."""
         self._accesses: deque[tuple[str, AuditEntry]] = deque(maxlen=PENDING)
-        """The other entries that wait. A flood of them must not displace a change."""
+        """The unwritten entries about accesses to data and rejected credentials. They have their
+        own queue, so that a flood of them cannot displace an entry about a change."""
         self.on_stored: Callable[[], None] = lambda: None
         """Is called when new entries have reached the disk."""
         self.search_archive: Callable[[ReadAudit, Collection[str]], Awaitable[Archived]] | None = (
             None
         )
-        """Searches the bucket for the entries of all nodes but the given ones."""
+        """Searches the backup bucket for the entries that match a query, except those of the nodes
+        with the given peer ids. It is None if there is no bucket."""
         self._arrived = trio.Event()
-        self._tried = trio.Event()
-        """Is set when the entries that are pending now have been written, or that has failed."""
+        self._write_attempted = trio.Event()
+        """Is set when the attempt to write the entries that are pending now has ended, whether or
+        not it has succeeded."""
         self._disk = trio.Lock()
         rows = cast("type[Rows | None]", Rows | None)
-        self._query = PeerQuery[Rows | None](node.network, node.peer, "audit", rows, self._own)
+        self._query = PeerQuery[Rows | None](
+            node.network, node.peer, "audit", rows, self._own_entries
+        )
 
     def record(
         self,
@@ -109,13 +121,15 @@ class AuditLog(Service):
     ) -> None:
         """Add an entry, which :meth:`run` stores. See :class:`AuditEntry` for the arguments.
         ``is_change`` is false for an access to data, and for a rejected credential."""
-        shown = {
-            name: _SECRET.sub(r"\1…", value)[:_LONGEST] if isinstance(value, str) else value
+        redacted = {
+            name: _SECRET.sub(r"\1…", value)[:_MAX_ARGUMENT_CHARACTERS]
+            if isinstance(value, str)
+            else value
             for name, value in arguments.items()
         }
-        app = shown.get("app", "") if caller.scope == "operator" else caller.app
-        if shown.get("app") == app:
-            del shown["app"]
+        app = redacted.get("app", "") if caller.scope == "operator" else caller.app
+        if redacted.get("app") == app:
+            del redacted["app"]
         node = self._node.names.shown().get(self._me, self._me)
         entry = AuditEntry(
             clock.now(),
@@ -124,7 +138,7 @@ class AuditLog(Service):
             caller.scope,
             app,
             operation,
-            shown,
+            redacted,
             outcome,
             request_id,
             address,
@@ -135,7 +149,7 @@ class AuditLog(Service):
             key=caller.key,
             app=app,
             do=operation,
-            arguments=shown,
+            arguments=redacted,
             outcome=outcome,
             address=address,
             count=count,
@@ -149,7 +163,8 @@ class AuditLog(Service):
         self._arrived.set()
 
     async def run(self) -> None:
-        """Store entries as they come, until cancelled, and then those that are left."""
+        """Write new entries to the disk until cancelled. On cancellation, make a last attempt to
+        write the pending ones."""
         try:
             while True:
                 with trio.move_on_after(RETRY_S if self._changes or self._accesses else math.inf):
@@ -161,9 +176,9 @@ class AuditLog(Service):
                 await self.store()
 
     async def stored(self) -> None:
-        """Call this right after :meth:`record`, to wait until its entry is written. Unlike
-        :meth:`store`, this can be cancelled while the disk hangs."""
-        await self._tried.wait()
+        """Wait until the entry that :meth:`record` has just added is written, or until writing it
+        has failed. Unlike :meth:`store`, this can be cancelled while the disk hangs."""
+        await self._write_attempted.wait()
 
     async def store(self) -> bool:
         """Store the pending entries in one transaction. Returns whether that has succeeded."""
@@ -173,7 +188,7 @@ class AuditLog(Service):
             self._changes.clear()
             self._accesses.clear()
             batch = sorted([*changes, *accesses], key=lambda pending: pending[1].time)
-            tried, self._tried = self._tried, trio.Event()
+            attempted, self._write_attempted = self._write_attempted, trio.Event()
             try:
                 if batch:
                     with trio.CancelScope(shield=True):
@@ -185,7 +200,7 @@ class AuditLog(Service):
                 self._accesses = deque([*accesses, *self._accesses], PENDING)
                 return False
             finally:
-                tried.set()
+                attempted.set()
             return True
 
     def _open(self) -> closing[sqlite3.Connection]:
@@ -216,44 +231,44 @@ class AuditLog(Service):
             raise OSError(f"{self._path} cannot be read: {error}") from None
 
     @handles(AUDIT)
-    async def read(self, wanted: ReadAudit) -> AuditPage:
-        """A page of the entries of all nodes, newest first."""
-        limit = min(wanted.limit, PAGE)
-        wanted = msgspec.structs.replace(wanted, limit=limit + 1)
-        subject = msgspec.json.encode(wanted).decode()
+    async def read(self, query: ReadAudit) -> AuditPage:
+        """Return one page of the audit entries of all nodes, newest first."""
+        limit = min(query.limit, PAGE)
+        query = msgspec.structs.replace(query, limit=limit + 1)
+        subject = msgspec.json.encode(query).decode()
         # A node that has just restarted is connected a moment before its heartbeat makes it live.
         connected = self._node.network.connected() & set(self._node.state.known)
         answers = await self._query.send(self._node.live() | connected | {self._me}, subject)
-        found = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
+        merged = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
         missing = sorted(
             name for peer, name in self._node.names.shown().items() if answers.get(peer) is None
         )
         if self.search_archive is not None:
             responded = [peer for peer, rows in answers.items() if rows is not None]
-            archived = await self.search_archive(wanted, responded)
-            found += archived.rows
+            archived = await self.search_archive(query, responded)
+            merged += archived.rows
             if not archived.is_complete:
                 missing.append("the bucket")
-        found.sort(key=lambda row: row[:2], reverse=True)
-        cursor = "{}-{}".format(*found[limit - 1]) if len(found) > limit else None
-        return AuditPage([entry for _, _, entry in found[:limit]], missing, cursor)
+        merged.sort(key=lambda row: row[:2], reverse=True)
+        cursor = "{}-{}".format(*merged[limit - 1]) if len(merged) > limit else None
+        return AuditPage([entry for _, _, entry in merged[:limit]], missing, cursor)
 
-    async def _own(self, subject: str) -> Rows | None:
+    async def _own_entries(self, subject: str) -> Rows | None:
         """Return this node's entries that match the query. Returns None if they cannot be read, or
         if some are not stored yet, so that the reader lists this node as missing."""
-        wanted = msgspec.json.decode(subject, type=ReadAudit)
+        query = msgspec.json.decode(subject, type=ReadAudit)
         if not await self.store():
             return None
         try:
-            return await threads.run(self._read, wanted, abandon_on_cancel=True)
+            return await threads.run(self._read, query, abandon_on_cancel=True)
         except (sqlite3.Error, OSError, msgspec.MsgspecError) as error:
             log.warning("audit log not read", file=str(self._path), because=str(error))
             return None
 
-    def _read(self, wanted: ReadAudit) -> Rows:
-        equal = {name: value for name in ("app", "key") if (value := getattr(wanted, name))}
-        where = "".join(f" AND {name} = ?" for name in equal)
-        values = [time_limit(wanted, self._me), *equal.values(), min(wanted.limit, PAGE + 1)]
+    def _read(self, query: ReadAudit) -> Rows:
+        filters = {name: value for name in ("app", "key") if (value := getattr(query, name))}
+        where = "".join(f" AND {name} = ?" for name in filters)
+        values = [time_limit(query, self._me), *filters.values(), min(query.limit, PAGE + 1)]
         return self._select(f"at < ?{where} ORDER BY at DESC LIMIT ?", values)
 
     def _select(self, clauses: str, values: list[Any]) -> Rows:

@@ -32,24 +32,27 @@ from runtime.node.services.service import Service
 from torpor.backoff import Backoff
 
 TOLERANCE_NS: Final = 10**9
-"""Clocks that differ by no more than this agree."""
+"""Two clocks are considered to agree if they differ by at most this many nanoseconds."""
 INTERVAL_S: Final = 10.0
-"""The longest pause between two rounds of readings."""
+"""The longest pause between two rounds in which the node reads the clocks of the other nodes."""
 AWAITED_S: Final = 5.0
-"""For how long after its start a node lets writes wait for the cluster's time."""
+"""For this long after the node's start, writes wait if the node has not learned the cluster's time
+yet."""
 _POLL_S: Final = 0.25
-"""How often the node checks whether its wall clock has jumped. It is also the pause after a round
-that follows a change, and each further pause is twice as long."""
+"""The interval at which the node checks whether its wall clock has jumped. After a change of a
+clock or of the set of nodes, it is also the first pause between rounds of readings, which then
+doubles up to :data:`INTERVAL_S`."""
 _JUMP_NS: Final = 50_000_000
 """A change of a clock by more than this is a reason to read all clocks again."""
-_HELD: Final = 1000
-"""The most inputs that wait for a round."""
+_MAX_HELD_INPUTS: Final = 1000
+"""The maximum number of inputs from the network that :meth:`ClusterTime.offer` holds back until the
+clocks have been read."""
 
 log = structlog.stdlib.get_logger("node")
 
 
 class Interval(NamedTuple):
-    """A time that is known to be between two others."""
+    """A time of which only a lower and an upper bound are known, in nanoseconds."""
 
     low: int
     high: int
@@ -62,13 +65,14 @@ class Interval(NamedTuple):
         return min(max(time, self.low), self.high)
 
     def ahead_of(self, time: int) -> int:
-        """Return by how much this is at least ahead of ``time``. It is negative if it is behind."""
+        """Return the least amount by which this interval is ahead of ``time``. The result is
+        negative if the interval is behind ``time``, and 0 if it contains it."""
         return self.nearest(time) - time
 
 
 def median(readings: Collection[Interval], nodes: int) -> Interval | None:
-    """Return the bounds of the median of the clocks of so many ``nodes``, whatever the missing
-    readings are. Returns None without the readings of a majority."""
+    """Return an interval that contains the median clock of a cluster of ``nodes`` nodes, whatever
+    the clocks without a reading show. Returns None unless a majority of the nodes has a reading."""
     needed = majority(nodes)
     if len(readings) < needed:
         return None
@@ -78,7 +82,8 @@ def median(readings: Collection[Interval], nodes: int) -> Interval | None:
 
 
 class ClusterTime(Service):
-    """Sets the estimate of a node's ``clock``. From its creation on, the time is not agreed.
+    """Keeps ``clock.estimate`` at the cluster's time. The constructor marks the time as not agreed,
+    and it stays so until the node has read enough clocks.
 
     Args:
         state: The engine's state, for the known nodes.
@@ -102,7 +107,7 @@ class ClusterTime(Service):
         self._me = state.config.peer
         self._query = PeerQuery(network, self._me, "clock", tuple[int, int | None], self._respond)
         self._readings: dict[str, Interval] = {}
-        """The wall clocks of the other nodes in the last round."""
+        """The readings of the other nodes' wall clocks in the last round, by peer id."""
         self._queried: Set[str] = frozenset()
         """The nodes that were connected when the last complete round began."""
         self._held: list[Input] = []
@@ -119,13 +124,13 @@ class ClusterTime(Service):
             not self._held and self._network.connected() <= self._queried
         ):
             return self._deliver(message)
-        if len(self._held) >= _HELD:
+        if len(self._held) >= _MAX_HELD_INPUTS:
             return False
         self._held.append(message)
         self._wakeup.set()
         return True
 
-    def _release(self) -> None:
+    def _deliver_held(self) -> None:
         for message in self._held:
             self._deliver(message)
         self._held.clear()
@@ -137,7 +142,7 @@ class ClusterTime(Service):
         awaited_until = trio.current_time() + AWAITED_S
         backoff = Backoff(_POLL_S, INTERVAL_S)
         while True:
-            wall = self._own().low
+            wall = self._read_own_clock().low
             boot = self._clock.estimate.boot
             known = self._state.known
             await self._round()
@@ -152,7 +157,7 @@ class ClusterTime(Service):
                     self._set(self._clock.estimate._replace(awaited=False))
                 if (
                     self._held
-                    or abs(self._own().ahead_of(wall)) > _JUMP_NS
+                    or abs(self._read_own_clock().ahead_of(wall)) > _JUMP_NS
                     or self._state.known != known
                     or self._network.connected() != self._queried
                 ):
@@ -182,35 +187,41 @@ class ClusterTime(Service):
                 nursery.start_soon(read, peer)
         self._readings = readings
         self._queried = connected
-        self._release()
+        self._deliver_held()
 
     def _respond(self, _subject: str) -> tuple[int, int | None]:
-        """Return the wall clock, and the cluster's time if this node has it."""
+        """Answer a peer that reads this node's clock: return the wall clock and the cluster's time,
+        in Unix nanoseconds. The second is None if this node does not know the cluster's time
+        yet."""
         clock = self._clock
         return clock.wall_ns(), clock.now_ns() if clock.estimate.agreed else None
 
-    def _own(self) -> Interval:
+    def _read_own_clock(self) -> Interval:
         before = self._clock.uptime_ns()
         wall = self._clock.wall_ns()
         return Interval(wall - self._clock.uptime_ns(), wall - before)
 
     def _median(self, readings: dict[str, Interval]) -> Interval | None:
         state = self._state
-        # A node is no majority by itself just because it has not learned of the others yet.
+        # A syncing node that knows no other node may simply not have learned of them yet, so its
+        # own clock must not count as a majority.
         if not state.process or (state.syncing and len(state.known) == 1):
             return None
         others = [reading for peer, reading in readings.items() if peer in state.known]
-        return median([self._own(), *others], len(state.known))
+        return median([self._read_own_clock(), *others], len(state.known))
 
     def _update(self, readings: dict[str, Interval], witness: Interval | None) -> None:
-        """Adjust the time to a round's readings so far. ``witness`` is a peer's agreed time."""
+        """Adjust the estimate of the cluster's time to the readings that the current round has
+        collected so far. ``witness`` is the cluster's time according to the peer that has just
+        responded, if that peer knows it."""
         estimate = self._clock.estimate
-        own = self._own().high
+        own = self._read_own_clock().high
         bounds = self._median(readings)
         boot = estimate.boot if estimate.agreed else None
         if boot is None and witness is not None and witness.precise:
-            # If the third node is down, two clocks cannot show which of them is wrong. But the peer
-            # has kept the time of an earlier majority.
+            # If one of three nodes is down and the other two clocks differ, no majority shows which
+            # is wrong. But the peer has kept the time on which an earlier majority agreed, so adopt
+            # that.
             boot = witness.nearest(own)
         if bounds is not None and bounds.precise:
             if boot is None or abs(bounds.ahead_of(boot)) > TOLERANCE_NS:
@@ -226,7 +237,7 @@ class ClusterTime(Service):
         if abs(moved) > TOLERANCE_NS:
             log.warning("time adjusted to the majority of the clocks", by_s=round(moved / 1e9, 3))
         self._set(Estimate(agreed=True, boot=max(0, boot)))
-        self._release()
+        self._deliver_held()
 
     def _set(self, estimate: Estimate) -> None:
         if estimate != self._clock.estimate:
@@ -236,9 +247,10 @@ class ClusterTime(Service):
     # What the operator sees.
 
     def _offset(self) -> int | None:
-        """Return by how much the wall clock is ahead of the cluster's time, if that is agreed."""
+        """Return by how many nanoseconds this machine's wall clock is ahead of the cluster's time,
+        or None if the cluster's time is not known yet."""
         estimate = self._clock.estimate
-        return self._own().ahead_of(estimate.boot) if estimate.agreed else None
+        return self._read_own_clock().ahead_of(estimate.boot) if estimate.agreed else None
 
     def metrics(self) -> dict[str, Any]:
         offset = self._offset()
@@ -249,7 +261,7 @@ class ClusterTime(Service):
             return self._disagreements()
         if abs(offset) <= TOLERANCE_NS:
             return []
-        summary = f"The clock of {self._me} is {_difference(offset)} the cluster's time"
+        summary = f"The clock of {self._me} is {_describe_offset(offset)} the cluster's time"
         detail = (
             "The node uses the cluster's time, but SQL's date functions use the machine's clock. "
             "Correct it, and keep it synchronized with NTP."
@@ -257,8 +269,9 @@ class ClusterTime(Service):
         return [Finding("warning", "clock-wrong", summary, detail, node=self._me)]
 
     def _disagreements(self) -> list[Finding]:
-        """Return the clocks that prevent an agreement. The engine reports nodes that are down."""
-        own = self._own().high
+        """Return a warning for each peer whose clock differs from this node's by more than half the
+        tolerance. Nodes that are down also prevent an agreement, but the engine reports those."""
+        own = self._read_own_clock().high
         detail = (
             "No majority of the clocks agrees, so nothing expires, and writes may get wrong times. "
             "Correct the wrong clock, or start the other nodes."
@@ -267,7 +280,7 @@ class ClusterTime(Service):
             Finding(
                 "warning",
                 "clocks-disagree",
-                f"The clock of {peer} is {_difference(offset)} that of {self._me}",
+                f"The clock of {peer} is {_describe_offset(offset)} that of {self._me}",
                 detail,
             )
             for peer, reading in sorted(self._readings.items())
@@ -275,8 +288,8 @@ class ClusterTime(Service):
         ]
 
 
-def _difference(offset_ns: int) -> str:
-    """Return words such as "30 days ahead of"."""
+def _describe_offset(offset_ns: int) -> str:
+    """Describe the offset between two clocks in words, such as "30 days ahead of"."""
     seconds = abs(offset_ns) / 1e9
     direction = "ahead of" if offset_ns > 0 else "behind"
     for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):

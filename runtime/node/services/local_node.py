@@ -48,7 +48,7 @@ class LocalNode:
         self.names: Final = Names(lambda: state.known, {})
         self.services: Final[list[Service]] = []
         self.handlers: Final[dict[str, Handler]] = {}
-        """By the name of their operation."""
+        """The handlers of all services, keyed by the name of the operation that each one runs."""
         self.on_record: Final[list[Callable[[str], None]]] = []
         """Callbacks that get the incarnation of each record that was added, changed or removed."""
         self._requests = 0
@@ -57,31 +57,34 @@ class LocalNode:
     # The features.
 
     def add(self, *services: Service) -> None:
-        """Make services a part of this node. All are added before the node starts."""
+        """Register services and their handlers with this node. Call this only before the node
+        starts."""
         for service in services:
             self.services.append(service)
             for name, handler in handlers_of(service):
                 assert name not in self.handlers, f"{name} has two handlers"
                 self.handlers[name] = handler
 
-    async def call(self, operation: Operation[A], given: A, request: Request) -> Any:
+    async def call(self, operation: Operation[A], arguments: A, request: Request) -> Any:
         """Run the handler of an operation, and return its result. Nothing is authorized or audited
         here, so a handler can use this for a step that belongs to another feature. Raises
         :class:`Rejected`."""
-        return await self.handlers[operation.name](given, request)
+        return await self.handlers[operation.name](arguments, request)
 
     # The engine.
 
     def stored(self, writes: Iterable[Write]) -> None:
-        """Take the rows that a step of the engine has written."""
+        """Call the :attr:`on_record` callbacks for each database record among the rows that a step
+        of the engine has written to the store."""
         for write in writes:
             kind, _, incarnation = write.key.partition("/")
             for callback in self.on_record if kind == "record" else ():
                 callback(incarnation)
 
     async def operate(self, make: Callable[[int], Input]) -> Answer:
-        """Feed an operator's input to the engine and return its answer. ``make`` gets the request's
-        number. These numbers are negative, since gateway workers use the others."""
+        """Feed an operator's input to the engine, and return the engine's answer. ``make`` builds
+        the input from a new request number. These numbers are negative, so that they cannot collide
+        with those of gateway workers."""
         self._requests -= 1
         request = self._requests
         arrived, answers = self._waiting[request] = trio.Event(), list[Answer]()
@@ -103,15 +106,16 @@ class LocalNode:
         return detail
 
     def answered(self, answer: Answer) -> None:
-        """Take the engine's answer to an operator's input. Ignore it if the request waits no
-        longer."""
+        """Pass the engine's answer to the call of :meth:`operate` that waits for it. The answer is
+        ignored if that call has been cancelled."""
         if (waiting := self._waiting.get(answer.request)) is not None:
             arrived, answers = waiting
             answers.append(answer)
             arrived.set()
 
     async def wake(self, record: Record) -> Answer:
-        """Request a database as a gateway does for its client."""
+        """Wake a database with the same request that a gateway sends for a client's query, and
+        return the engine's answer."""
         app = record.creation.app
         name = record.creation.name
         return await self.operate(lambda n: DatabaseRequest(0, n, app, name, creates=False))
@@ -119,30 +123,31 @@ class LocalNode:
     # Databases.
 
     def records(self, app: str, name: str) -> list[Record]:
-        """Return the databases that have this name. There can be more than one after a split.
-        Raises :class:`Rejected` if there is none."""
+        """Return the records of the databases with this name. There can be several if both parts of
+        a split cluster have created it. Raises :class:`Rejected` if there is none."""
         try:
-            found = [*self.state.living(DatabaseName(app, name).internal)]
+            records = [*self.state.living(DatabaseName(app, name).internal)]
         except InvalidName:
-            found = []
-        if not found:
+            records = []
+        if not records:
             raise Rejected(
                 f"no database {app}/{name} is known here; torpor databases lists those that are",
                 "no-such-database",
             )
-        return sorted(found, key=lambda record: record.incarnation)
+        return sorted(records, key=lambda record: record.incarnation)
 
     def record(self, app: str, name: str, incarnation: str = "") -> Record:
-        """Return the database for which the name stands, or the one of this name that has the
-        ``incarnation``. Raises :class:`Rejected`."""
-        found = self.records(app, name)
+        """Return the record of the database with this name, preferring one that is not quarantined.
+        If ``incarnation`` is given, only that incarnation matches. Raises :class:`Rejected` if none
+        does."""
+        records = self.records(app, name)
         if incarnation:
-            found = [record for record in found if record.incarnation == incarnation]
-        if not found:
+            records = [record for record in records if record.incarnation == incarnation]
+        if not records:
             raise Rejected(
                 f"no incarnation {incarnation} of this name is known here", "no-such-database"
             )
-        return next((record for record in found if record.phase != "quarantined"), found[0])
+        return next((record for record in records if record.phase != "quarantined"), records[0])
 
     # The other nodes.
 
@@ -171,13 +176,13 @@ class LocalNode:
         """Return the peer id for a node's name or peer id. Raises :class:`Rejected`."""
         if text in self.state.known or text in self.state.retired:
             return text
-        meant = self.names.meant(text)
-        if not meant:
+        matching_peers = self.names.meant(text)
+        if not matching_peers:
             raise Rejected(f"{text} is not a known node; torpor nodes lists the known ones")
-        if len(meant) > 1:
-            choices = " or ".join(self.names.shown()[peer] for peer in meant)
-            raise Rejected(f"{len(meant)} nodes are called {text}: write {choices}")
-        return meant[0]
+        if len(matching_peers) > 1:
+            choices = " or ".join(self.names.shown()[peer] for peer in matching_peers)
+            raise Rejected(f"{len(matching_peers)} nodes are called {text}: write {choices}")
+        return matching_peers[0]
 
 
 def live(state: NodeState, now: int) -> set[str]:

@@ -26,7 +26,8 @@ _HANDLES: Final = "handles_operation"
 
 @attrs.frozen
 class Erased:
-    """A dropped database of which nothing may remain."""
+    """Identifies a dropped database that is being erased: every service must delete all that it has
+    stored about it."""
 
     app: str
     name: str
@@ -34,34 +35,39 @@ class Erased:
 
 
 class Service:
-    """A part of a feature. It overrides only the methods that concern it."""
+    """The base class of the objects that a feature adds to the node. A subclass overrides only the
+    methods that it needs."""
 
     async def run(self) -> None:
         """Do the service's background work until cancelled. An exception ends the node."""
 
     async def flush(self) -> None:
-        """Finish what must not be lost. The node calls this when it stops, after its last request
-        and before it cancels :meth:`run`."""
+        """Complete the pending work that must not be lost when the node stops. The node calls this
+        after its last request, and before it cancels :meth:`run`."""
 
     def problems(self) -> list[Finding]:
-        """Return what is wrong on this node. The status of every node shows it."""
+        """Return the problems that this service sees on this node. They appear in the cluster's
+        status, whichever node is asked for it."""
         return []
 
     def status_fields(self) -> Mapping[str, Any]:
-        """Return the members that the service adds to the JSON of this node's status."""
+        """Return the fields that this service adds to the JSON object of this node's status."""
         return {}
 
     async def cluster_status_fields(self) -> Mapping[str, Any]:
-        """Return the members of the cluster's status for which the service queries other nodes."""
+        """Return the fields that this service adds to the JSON object of the cluster's status.
+        Unlike :meth:`status_fields`, this may query other nodes."""
         return {}
 
     def metrics(self) -> Mapping[str, Any]:
-        """Return values for :mod:`runtime.gateway.metrics_server.exposition`, by name."""
+        """Return the current values of this service's metrics, by name.
+        :mod:`runtime.gateway.metrics_server.exposition` formats them for Prometheus."""
         return {}
 
     async def erase(self, erased: Erased) -> str:  # noqa: ARG002 (for the overrides)
-        """Delete all that the service has of a database. Returns why that is not done yet, or an
-        empty string. The call is repeated until it is done. May raise OSError."""
+        """Delete all that this service has stored about a database. Returns an empty string when
+        that is done, or else the reason why it is not, in which case the node calls it again later.
+        May raise OSError."""
         return ""
 
 
@@ -81,20 +87,22 @@ class Request:
     audited: dict[str, Any] = attrs.field(factory=dict[str, Any])
     """The arguments of the request's entry in the audit log. A handler may add to them."""
     resolved: Record | None = None
+    """The record of the database that the request names, once it has been looked up."""
     is_abandoned: bool = False
-    """The HTTP client has left, or its key is no longer valid. A handler that takes long to prepare
-    a change checks this before it makes the change."""
+    """Whether the HTTP client has disconnected, or its key is no longer valid. A handler that takes
+    long to prepare a change checks this before it makes the change."""
 
     @property
     def record(self) -> Record:
-        """The database of an operation whose access is ``database``."""
+        """The record of the database that the request names. Only an operation that is declared
+        with the access ``database`` has one."""
         assert self.resolved is not None
         return self.resolved
 
 
 @attrs.frozen
 class Page:
-    """The result of a listing that may be continued."""
+    """One page of the result of an operation that lists things."""
 
     rows: list[dict[str, Any]]
     cursor: str
@@ -121,15 +129,16 @@ class handles(Generic[A]):  # noqa: N801 (a decorator)
 
 @attrs.frozen
 class Handler:
-    """The method of one service for one operation."""
+    """Wraps the method of a service that runs one operation, so that it can be called in the same
+    way whether or not it is asynchronous or takes the :class:`Request`."""
 
     method: Callable[..., Any]
 
-    async def __call__(self, given: Struct, request: Request) -> Any:
+    async def __call__(self, arguments: Struct, request: Request) -> Any:
         if len(inspect.signature(self.method).parameters) == 2:
-            result = self.method(given, request)
+            result = self.method(arguments, request)
         else:
-            result = self.method(given)
+            result = self.method(arguments)
         return await result if inspect.isawaitable(result) else result
 
 

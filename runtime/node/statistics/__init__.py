@@ -1,4 +1,5 @@
-"""Requests, errors and time by database and by normalized statement.
+"""Counts requests, errors and time for each database, and for each SQL statement without its
+values.
 
 Read the files in the order in which a count passes through them:
 

@@ -20,7 +20,8 @@ last save."""
 
 
 def add_statistics(node: LocalNode, engine: Node) -> Usage:
-    """Add the services to the node, and return the counts, which the node feeds."""
+    """Add the services of the statistics to the node. Returns the usage counters, to which the
+    caller has to pass the workers' reports and the engine's decisions."""
     usage = Usage(engine, state_files.read(node.data_dir / FILE, dict[str, Use]), clock.now)
     node.add(_Upkeep(node, usage), Top(node, usage))
     return usage

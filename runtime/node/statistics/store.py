@@ -19,11 +19,13 @@ from attrs import define, field
 from runtime.common.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 
 OF_DATABASE: Final = 100
+"""The maximum number of distinct statements whose statistics are kept for one database."""
 OF_NODE: Final = 10_000
-"""The most statements that are kept for one database, and for the whole node."""
+"""The maximum number of distinct statements whose statistics are kept on the whole node."""
 
 Key = tuple[str, str, str]
-"""Application, database, and the id of a statement or :data:`NO_STATEMENT`."""
+"""The key of a row of statistics: the application, the database's name, and the id of a statement.
+The row with a database's totals has :data:`NO_STATEMENT` as its id."""
 
 
 @define
@@ -37,10 +39,11 @@ class Store:
     def __init__(self) -> None:
         self._apps: dict[str, dict[str, _Database]] = {}
         self._sizes = Counter[str]()
-        """The number of statements of each application."""
+        """For each application, the number of distinct statements whose statistics are kept."""
 
     def add(self, report: DatabaseTallies, incarnation: str) -> None:
-        """Add a worker's counts of the database that now has this incarnation."""
+        """Add a worker's counts for one database, whose current incarnation is ``incarnation``. The
+        counts of an earlier incarnation with the same name are discarded."""
         app = report.app
         database = self._apps.get(app, {}).get(report.name)
         if database is None or database.incarnation != incarnation:
@@ -59,8 +62,9 @@ class Store:
             self._evict(largest, self._apps[largest].values())
 
     def _evict(self, app: str, databases: Iterable[_Database]) -> None:
-        """Remove a tenth of these databases' statements: the cheapest ones of those that have the
-        most. If only one were removed, two new statements would evict each other for ever."""
+        """Remove the statistics of a tenth of these databases' statements. The databases with the
+        most statements lose those that have taken the least time. If only one statement were
+        removed, two new ones would evict each other for ever."""
         ranked = [
             (rank, -database.statements[statement_id].seconds, statement_id, database)
             for database in databases
@@ -87,12 +91,12 @@ class Store:
     def tallies(self, app: str = "", name: str = "") -> Iterator[tuple[Key, Tally]]:
         """Yield the tallies of databases and of their statements. If ``app`` or ``name`` is given,
         only the matching databases are included."""
-        for its_app, databases in self._apps.items():
-            for its_name, database in databases.items() if app in ("", its_app) else ():
-                if name in ("", its_name):
-                    yield (its_app, its_name, NO_STATEMENT), database.total
+        for app_name, databases in self._apps.items():
+            for database_name, database in databases.items() if app in ("", app_name) else ():
+                if name in ("", database_name):
+                    yield (app_name, database_name, NO_STATEMENT), database.total
                     for statement_id, tally in database.statements.items():
-                        yield (its_app, its_name, statement_id), tally
+                        yield (app_name, database_name, statement_id), tally
 
 
 def _costliest_first(statements: Mapping[str, Tally]) -> list[str]:

@@ -1,9 +1,9 @@
 """Answers ``torpor top``: the databases and statements that take the most time.
 
 A request is counted by the node that its client has used, so each row is a sum over all nodes. No
-node can send all that it has. So the nodes first name their highest rows, and are then queried for
-the highest of all those, because a sum of the first responses would lack the nodes at which a row
-ranks lower.
+node can send all that it has. So there are two rounds. In the first, each node names its highest
+rows. In the second, all nodes send their counts for the highest of those rows. The first round
+alone would miss a row's counts on the nodes where it ranks lower.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ Rows = list[tuple[Key, Tally]]
 class _Question(msgspec.Struct):
     given: operations.ReadTop
     keys: list[Key] | None = None
-    """The rows to return, or None for the node's highest rows."""
+    """The keys of the rows whose counts the node should return, or None for the node's own highest
+    rows."""
 
 
 class Top(Service):
@@ -47,15 +48,15 @@ class Top(Service):
         )
 
     @handles(operations.TOP)
-    async def read(self, given: operations.ReadTop) -> dict[str, Any]:
+    async def read(self, arguments: operations.ReadTop) -> dict[str, Any]:
         """Query the live nodes, and return their sums in the shape of
         :class:`runtime.common.operations.statistics.Top`."""
-        responses = await self._send(self._node.live(), _Question(given))
-        candidates = highest(_sums(responses.values()), given.sort, CANDIDATES)
-        responses = await self._send(responses, _Question(given, candidates))
+        responses = await self._send(self._node.live(), _Question(arguments))
+        candidates = highest(_sums(responses.values()), arguments.sort, CANDIDATES)
+        responses = await self._send(responses, _Question(arguments, candidates))
         sums = _sums(responses.values())
         result: dict[str, Any] = {"databases": [], "statements": []}
-        for key in highest(sums, given.sort, given.limit):
+        for key in highest(sums, arguments.sort, arguments.limit):
             app, name, statement_id = key
             tally = sums[key]
             row = {"app": app, "name": name}
@@ -65,21 +66,21 @@ class Top(Service):
             else:
                 result["statements"].append(row | {"id": statement_id, "statement": tally.text})
         missing = set(self._state.known) - self._state.retired - responses.keys()
-        result["over_share"] = await self._all_over_share(responses, given)
+        result["over_share"] = await self._all_over_share(responses, arguments)
         return result | {
             "missing": sorted(self._node.names.shown().get(peer, peer) for peer in missing)
         }
 
     async def _all_over_share(
-        self, peers: Iterable[str], given: operations.ReadTop
+        self, peers: Iterable[str], arguments: operations.ReadTop
     ) -> list[dict[str, Any]]:
         pools = defaultdict[tuple[str, str], set[str]](set)
-        for rows in (await self._over_share.send(peers, given.app)).values():
+        for rows in (await self._over_share.send(peers, arguments.app)).values():
             for row in rows:
-                if given.name in ("", row.name):
+                if arguments.name in ("", row.name):
                     pools[row.app, row.name].update(row.of)
         rows = [{"app": app, "name": name, "of": sorted(of)} for (app, name), of in pools.items()]
-        return rows[: given.limit]
+        return rows[: arguments.limit]
 
     def _own_over_share(self, app: str) -> list[operations.OverShare]:
         return [row for row in self._usage.over_share() if app in ("", row.app)][:CANDIDATES]
@@ -89,13 +90,13 @@ class Top(Service):
 
     def _own_rows(self, subject: str) -> Rows:
         question = msgspec.json.decode(subject, type=_Question)
-        given = question.given
+        arguments = question.given
         keys = question.keys
         store = self._usage.statements
         store.keep(self._state.records)
-        tallies = dict(store.tallies(given.app, given.name))
+        tallies = dict(store.tallies(arguments.app, arguments.name))
         if keys is None:
-            keys = highest(tallies, given.sort, CANDIDATES)
+            keys = highest(tallies, arguments.sort, CANDIDATES)
         return [(key, tallies[key]) for key in keys if key in tallies]
 
 

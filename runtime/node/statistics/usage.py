@@ -1,8 +1,9 @@
 """What this node has seen clients do: their requests, and the wakes that these caused (R62).
 
-Totals begin with the process, as Prometheus expects. The counts of each database outlive it. They
-belong to an incarnation, so a name that does not exist takes no memory, and a name that is created
-again begins at zero. The same holds for the statistics of statements, which are not saved.
+Totals begin with the process, as Prometheus expects. The counts of each database are saved, and
+survive a restart. They belong to an incarnation, so a name that does not exist takes no memory, and
+a name that is created again begins at zero. The same holds for the statistics of statements, which
+are not saved.
 """
 
 from __future__ import annotations
@@ -33,13 +34,15 @@ STEP: Final = 10
 STEPS: Final = 90
 """Recent requests are counted in ``STEPS`` intervals of ``STEP`` seconds each."""
 OVER_SHARE_S: Final = 60
-"""A database is named for this long after it has reached its share of a pool."""
+"""For how long a database is reported as over its share, after it last reached its fair share of
+one of a worker's resources."""
 RECENT_MINUTES: Final = 10
 REPEATED_WAKES: Final = 60
-"""The status suggests other settings if so many wakes of the last ``RECENT_MINUTES`` were not the
-first of their database in that time. Such wakes take about a tenth of a core."""
+"""The status suggests other settings if at least this many wakes of the last ``RECENT_MINUTES``
+were of databases that had already been woken in that time. So many wakes take about a tenth of a
+core."""
 _FIRST_EPOCH: Final = 1
-"""The epoch of a database until its first sleep."""
+"""The epoch that a database's record has until the database first hibernates."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
 
 
@@ -47,13 +50,13 @@ class Use(msgspec.Struct, array_like=True):
     """The use of one database, as one node has seen it."""
 
     queries: int = 0
-    """Requests that clients sent to the gateway of this node."""
+    """The number of requests for this database that clients have sent to this node's gateway."""
     last_used: int = 0
     """The time of the last use in Unix seconds, or 0 if there has been none."""
     wakes: int = 0
     """How often the replica on this node has been woken."""
     hourly: dict[int, int] = msgspec.field(default_factory=dict[int, int])
-    """Hours since 1970 → the wakes in that hour."""
+    """The number of wakes in each recent hour. The keys are hours since 1970."""
 
 
 class Usage:
@@ -66,10 +69,11 @@ class Usage:
         self.databases = databases
         self.statements = Store()
         self._erased: dict[tuple[str, str], float] = {}
-        """Application and name → when it was erased, by the machine's monotonic clock."""
+        """The monotonic time at which each recently erased database was erased, by application and
+        name."""
         self._over_share: dict[tuple[str, str, str], tuple[float, int]] = {}
-        """Application, name and pool → when the share was last reached, in Unix seconds, and how
-        often."""
+        """When a database last reached its fair share of a resource, in Unix seconds, and how often
+        it has done so. The key is the application, the database's name and the resource."""
         self._most_wakes = Counter[int]()
         """Hours since 1970 → the most wakes that one database had in that hour."""
         for use in databases.values():
@@ -78,13 +82,15 @@ class Usage:
         self._recent_wakes = deque[tuple[float, str]]()
         """The time and the incarnation of each wake of the last ``RECENT_MINUTES``."""
         self.recent = Counter[int]()
-        """Steps since 1970 → the requests in that step."""
+        """The number of requests in each recent interval of :data:`STEP` seconds. The key is the
+        Unix time divided by :data:`STEP`."""
         self._requests = Counter[tuple[str, int, str]]()
         self._bytes = {"received": 0, "sent": 0}
         self._durations = {what: Histogram() for what in ("request", "create", "wake", "sleep")}
         self._failed_wakes = dict.fromkeys(_FAILED_WAKES.values(), 0)
-        self._falling: dict[str, int] = {}
-        """Internal name → when it began to fall asleep, on the engine's clock."""
+        self._sleep_began: dict[str, int] = {}
+        """For each database that is falling asleep, the time at which its hibernation was
+        committed, on the engine's clock. The key is the database's internal name."""
 
     @property
     def hour(self) -> int:
@@ -95,7 +101,7 @@ class Usage:
         return int(self._wall()) // STEP
 
     def served(self, report: Served) -> None:
-        """Add the report of a gateway worker."""
+        """Add a gateway worker's report of the requests that it has served to the counters."""
         for path, status, problem, count in report.outcomes:
             self._requests[path, status, problem] += count
             self.recent[self.step] += count
@@ -119,8 +125,8 @@ class Usage:
                 self._over_share[app, name, pool] = self._wall(), before + count
 
     def over_share(self) -> list[OverShare]:
-        """Return the databases that have lately reached their share of a pool. Those that have done
-        so most often come first."""
+        """Return the databases that have reached their fair share of some resource of a worker in
+        the last :data:`OVER_SHARE_S` seconds. Those that have done so most often come first."""
         since = self._wall() - OVER_SHARE_S
         self._over_share = {key: last for key, last in self._over_share.items() if last[0] > since}
         pools: dict[tuple[str, str], list[str]] = {}
@@ -129,12 +135,14 @@ class Usage:
         return [OverShare(*tenant, sorted(of)) for tenant, of in pools.items()]
 
     def erase(self, app: str, name: str) -> None:
-        """Forget the statements of this name, also those that a worker has not reported yet."""
+        """Delete the statement statistics of an erased database. Workers' reports that began before
+        now are ignored for this name from here on."""
         self.statements.remove(app, name)
         self._erased[app, name] = time.monotonic()
 
     def decided(self, decision: Decision) -> None:
-        """Count a decision of the engine."""
+        """Update the counts and durations of creations, wakes and hibernations from a decision that
+        the engine has logged."""
         event = decision.event
         internal = decision.database
         now = self._engine.now
@@ -145,13 +153,14 @@ class Usage:
         elif event in _FAILED_WAKES:
             self._failed_wakes[_FAILED_WAKES[event]] += 1
         elif event == "sleep committed":
-            self._falling[internal] = now
-        elif event == "hibernated" and internal in self._falling:
-            self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
+            self._sleep_began[internal] = now
+        elif event == "hibernated" and internal in self._sleep_began:
+            self._durations["sleep"].observe((now - self._sleep_began.pop(internal)) / 1e6)
 
     def _woken(self, decision: Decision) -> None:
-        """Count a wake. A member that restarts before a new database has ever slept is *woken* too,
-        but that is no wake. A fork begins asleep, so its first start is one."""
+        """Count the engine's event ``woken`` as a wake. The event also occurs when a replica
+        restarts before its database has ever hibernated, and is then ignored. A fork begins in
+        hibernation, so its first start does count."""
         record = directory.chosen(self._engine.state, decision.database)
         if record is None or (record.version.epoch, record.phase) == (_FIRST_EPOCH, "active"):
             return
@@ -171,7 +180,9 @@ class Usage:
             self._recent_wakes.popleft()
 
     def needless_wakes(self) -> list[Finding]:
-        """Return a finding if more slots or a longer timeout would have saved many recent wakes."""
+        """Return advice for the status if many recent wakes were of the same databases, and a
+        higher ``database.max_databases`` or ``database.hibernation_timeout`` would have avoided
+        them. Otherwise return an empty list."""
         self._forget_old_wakes()
         state = self._engine.state
         woken = {incarnation for _, incarnation in self._recent_wakes}
@@ -189,14 +200,15 @@ class Usage:
             "minutes were of databases that had been woken before in that time"
         )
         memory = (in_use - len(state.awake)) * limits.SLOT_MEMORY >> 20
-        then = (
+        advice = (
             f"To save their CPU time, set {' and '.join(changes)}. That takes about {memory} MiB "
             "more memory on this node."
         )
-        return [Finding("info", "frequent-wakes", summary, then, databases=len(woken))]
+        return [Finding("info", "frequent-wakes", summary, advice, databases=len(woken))]
 
     def forget(self) -> None:
-        """Forget databases that were dropped, and steps that are no longer shown."""
+        """Delete the counts of dropped databases, and all other entries that are too old to be
+        shown or needed."""
         state = self._engine.state
         oldest = self.step - STEPS
         for incarnation in self.databases.keys() - state.records.keys():
@@ -206,8 +218,8 @@ class Usage:
         self._erased = {
             name: at for name, at in self._erased.items() if at > time.monotonic() - HOUR
         }
-        for internal in [name for name in self._falling if name not in state.by_name]:
-            del self._falling[internal]
+        for internal in [name for name in self._sleep_began if name not in state.by_name]:
+            del self._sleep_began[internal]
         self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})
 
     def totals(self) -> dict[str, Any]:

@@ -16,8 +16,8 @@ from runtime.common.machine.ports import listen_error, probe
 from runtime.common.settings.kinds import Address
 
 PORT_RETRY_S: Final = 2.0
-"""How long to try again when a port is taken. After a node was killed, its workers hold the port
-until they notice."""
+"""How long :func:`bound` keeps retrying while the port is in use. After a node was killed, its
+workers hold the port until they notice that it is gone."""
 _BACKLOG: Final = 2048
 
 
@@ -26,7 +26,8 @@ class GatewayFailed(Exception):
 
 
 def check(address: Address, setting: str) -> None:
-    """Raises :class:`GatewayFailed` if the gateway could not listen there now."""
+    """Raise :class:`GatewayFailed` if ``address`` cannot be listened on at present. The error names
+    ``setting``, from which the address comes."""
     try:
         probe(*address)
     except OSError as error:
@@ -39,8 +40,8 @@ def _failed(listen: str, host: str, setting: str, error: OSError) -> GatewayFail
 
 
 async def bound(listen: str, setting: str) -> socket.socket:
-    """Listen on ``listen`` (``host:port``). Raises :class:`GatewayFailed`, which names
-    ``setting``."""
+    """Return a non-blocking socket that listens on ``listen`` (``host:port``). Raises
+    :class:`GatewayFailed`, whose text names ``setting`` as the setting to correct."""
     host, _, port = listen.rpartition(":")
     host = host.strip("[]")
     if not port.isascii() or not port.isdigit() or int(port) > 65535:
@@ -57,8 +58,8 @@ async def bound(listen: str, setting: str) -> socket.socket:
             listener.setblocking(False)
         except OSError as error:
             listener.close()
-            late = trio.current_time() - began > PORT_RETRY_S
-            if late or error.errno != errno.EADDRINUSE:
+            has_timed_out = trio.current_time() - began > PORT_RETRY_S
+            if has_timed_out or error.errno != errno.EADDRINUSE:
                 raise _failed(listen, host, setting, error) from None
             await trio.sleep(0.05)
         else:
@@ -66,8 +67,8 @@ async def bound(listen: str, setting: str) -> socket.socket:
 
 
 def reached_at(listener: socket.socket, host: str) -> str:
-    """The address (``host:port``) at which other nodes reach a bound socket. ``host``: the
-    machine's name, which is used when the socket listens on every address."""
+    """Return the address (``host:port``) at which other nodes reach a bound socket. If the socket
+    listens on all addresses, the machine's name ``host`` is used."""
     address, port = listener.getsockname()[:2]
     name = host if ipaddress.ip_address(address).is_unspecified else address
     return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"

@@ -22,25 +22,30 @@ from runtime.common.machine.loading import same_release
 from runtime.common.machine.sockets import PromptStream
 
 QUEUE: Final = 10_000
-"""How many frames may wait for one worker."""
+"""How many frames may be queued for sending to one worker. A worker whose queue overflows is
+killed."""
 LEASE_PERIOD_S: Final = 1.0
 STARTUP_S: Final = 30.0
-"""A worker that does not serve after this time is killed."""
+"""A worker that is still starting is killed if it has sent no frame for this long."""
 UNRESPONSIVE_S: Final = 10.0
-"""A serving worker that has not answered a lease for this time is killed."""
+"""A worker that serves is killed if it has sent no frame for this long, not even the response to a
+renewal of its lease."""
 REVOKE_S: Final = 5.0
-"""A worker that has not closed a sealed replica after this time is killed, because the start of the
-database waits for it. A burst of requests delays a worker for seconds, and the kill would cut off
-all its clients. Unless the node lags, it still comes before the default ``wake_timeout``."""
+"""A worker is killed if it still reads a sealed replica this long after the node has told it to
+stop, because the database cannot wake meanwhile. The timeout is this long because a burst of
+requests delays a worker for seconds, and a kill cuts off all its clients. Unless the node lags, it
+still expires before the default ``wake_timeout``."""
 KILL_MARGIN_S: Final = 1.0
-"""How long a worker has to end after its own drain."""
+"""The extra time that a worker gets to exit before it is killed, once its time for finishing
+requests has run out or its channel has ended."""
 
 log = structlog.stdlib.get_logger("gateway")
 
 
 @define(eq=False)
 class WorkerProcess:
-    """One worker and its channel."""
+    """The process of one gateway worker, and the channel over which the node exchanges frames with
+    it."""
 
     number: int
     process: trio.Process
@@ -52,8 +57,9 @@ class WorkerProcess:
     joined: bool = False
     """Whether the worker has reported that it serves."""
     closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
-    """Incarnation → the generation that closed its sealed replica, and when. The entry stays until
-    no reader is left."""
+    """The sealed replicas that this worker was told to stop reading. It maps the incarnation to the
+    ``generation`` of that :class:`SealedReplica` frame, and to the time when it was sent. An entry
+    is removed when the worker reports that no read is in flight."""
 
     def send(self, data: bytes) -> None:
         """Queue a packed frame. A worker that does not read its channel is killed."""
@@ -62,14 +68,15 @@ class WorkerProcess:
         except trio.WouldBlock:
             self.kill("it does not read its channel")
         except trio.BrokenResourceError:
-            pass  # it is about to end: WorkerLeft follows
+            pass  # The worker is about to exit, and the host then delivers WorkerLeft.
 
     def kill(self, because: str) -> None:
         log.warning("gateway worker killed", worker=self.number, because=because)
         self.process.kill()
 
     def expect_closed(self, replica: SealedReplica) -> None:
-        """If this closes a sealed replica, the worker has to answer soon with a SealedAck."""
+        """If the frame tells the worker to stop reading a sealed replica, start the timeout
+        (:data:`REVOKE_S`) within which the worker must confirm that with a :class:`SealedAck`."""
         if replica.incarnation and not replica.open:
             self.closing[replica.incarnation] = (replica.generation, timeouts.now())
 
@@ -90,8 +97,8 @@ class WorkerProcess:
             self.process.kill()
 
     async def read(self, on_frame: Callable[[Any], None]) -> None:
-        """Pass each frame to ``on_frame`` until the channel ends, then make sure that the process
-        does."""
+        """Pass each frame from the worker to ``on_frame`` until the channel ends. Then kill the
+        worker, unless it exits by itself."""
         reader = FrameReader()
         try:
             while data := await self.stream.receive_some():
@@ -109,8 +116,9 @@ class WorkerProcess:
             self.kill(because)
 
     async def lease(self, lease_s: float, frame: Callable[[], Lease]) -> None:
-        """Renew the worker's lease. Kill it if it is unresponsive, or does not close a sealed
-        replica. Time that this node has lost itself does not count against the worker."""
+        """Renew the worker's lease periodically, until cancelled. Kill the worker if it is
+        unresponsive, or does not stop reading a sealed replica in time. Time during which the node
+        itself was stalled does not count against the worker."""
         while True:
             self.send(pack(frame()))
             await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
@@ -119,7 +127,7 @@ class WorkerProcess:
             if idle_s > (UNRESPONSIVE_S if self.joined else STARTUP_S):
                 self.kill(f"unresponsive for {idle_s:.1f} s")
             if any(now - since > REVOKE_S for _, since in self.closing.values()):
-                self.kill("a start waits for its readers")
+                self.kill("it still reads the sealed replica of a database that has to start")
 
     async def kill_when_late(self, stopping: trio.Event, drain_s: float) -> None:
         """Kill the worker if it still runs ``drain_s`` seconds, and a margin, after ``stopping`` is
@@ -131,22 +139,23 @@ class WorkerProcess:
 
 @define(eq=False)
 class Restart:
-    """A restart of all workers."""
+    """The state of a rolling restart of all workers, for the callers that wait for its end."""
 
     ended: trio.Event = field(factory=trio.Event)
     because: str = "the gateway was stopped meanwhile"
-    """Why not all workers were replaced."""
+    """Why the restart has not replaced all workers. It becomes empty if the restart succeeds."""
 
 
 @define(eq=False)
 class Slot:
-    """The slot of one worker, which is restarted whenever it exits, until another slot takes
-    over."""
+    """A position for one worker process, which is started again whenever it exits. A rolling
+    restart replaces each slot with a new one."""
 
     worker: WorkerProcess | None = None
     started: trio.Event = field(factory=trio.Event)
-    """Set once the slot's first worker serves, or has ended."""
+    """Is set once the slot's first worker serves, or has exited without serving."""
     left: trio.Event = field(factory=trio.Event)
+    """Is set once a rolling restart has replaced this slot, so that its worker has to stop."""
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 
 
@@ -155,14 +164,15 @@ async def start(
 ) -> WorkerProcess:
     """Start the process of a worker.
 
-    It inherits ``sockets``, each under the name of its option, and ``stderr`` (None: ours), and
-    nothing else. It has a session of its own, so that Ctrl-C only reaches the node."""
+    The process inherits only its channel, ``sockets`` and ``stderr``, which is the node's own if it
+    is None. Each key of ``sockets`` is the command-line option that passes the socket's descriptor.
+    The process is in a session of its own, so that Ctrl-C reaches only the node."""
     ours, theirs = socket.socketpair()
     try:
-        given = {"channel": theirs, **sockets}
-        fds = [sock.fileno() for sock in given.values()]
+        inherited = {"channel": theirs, **sockets}
+        fds = [sock.fileno() for sock in inherited.values()]
         command = [sys.executable, "-m", "runtime.gateway.worker"]
-        for name, fd in zip(given, fds, strict=True):
+        for name, fd in zip(inherited, fds, strict=True):
             command += [f"--{name}", str(fd)]
         process = await trio.lowlevel.open_process(
             command,

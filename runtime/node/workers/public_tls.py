@@ -23,9 +23,9 @@ from runtime.common.settings import tls_pair
 from runtime.common.settings.tls_pair import InvalidPair, Pair
 
 POLL_S: Final = 1.0
-_SOON: Final = dt.timedelta(days=14)
-_AGAIN_S: Final = 86400.0
-"""Time between two warnings that a certificate ends soon."""
+_WARN_BEFORE_EXPIRY: Final = dt.timedelta(days=14)
+_WARNING_INTERVAL_S: Final = 86400.0
+"""The time between two warnings in the log that the certificate expires soon."""
 
 log = structlog.stdlib.get_logger("gateway")
 
@@ -33,15 +33,16 @@ _Signature = tuple[tuple[int, int, int] | None, ...]
 
 
 class PublicTls:
-    """The certificate and key in two files. Raises :class:`InvalidPair` when they cannot be used at
-    the start."""
+    """The operator's TLS certificate and private key for clients, read from two files. The
+    constructor raises :class:`InvalidPair` if they cannot be used."""
 
     def __init__(self, certificate: Path, key: Path) -> None:
         self._files = (certificate, key)
-        self._seen = self._signature()
+        self._loaded_signature = self._signature()
         self.pair: Pair = tls_pair.read(certificate, key)
         self.problem = ""
-        """Why the pair in use is not the one in the files; empty when it is."""
+        """Why the files' present contents were rejected, so that an older certificate is still in
+        use. It is empty if they are valid."""
 
     @property
     def ends(self) -> dt.datetime:
@@ -49,32 +50,32 @@ class PublicTls:
         return x509.load_pem_x509_certificate(self.pair.certificate).not_valid_after_utc
 
     async def monitor(self, changed: Callable[[Pair], None]) -> None:
-        """Call ``changed`` with each new pair, until cancelled."""
-        warned = -_AGAIN_S
-        before = self._seen
+        """Poll the files until cancelled, and call ``changed`` with each new valid pair of
+        certificate and key. Also warn daily if the certificate expires soon."""
+        warned_at = -_WARNING_INTERVAL_S
+        previous_signature = self._loaded_signature
         while True:
             if (
-                trio.current_time() - warned >= _AGAIN_S
-                and self.ends < dt.datetime.fromtimestamp(clock.now(), dt.UTC) + _SOON
+                trio.current_time() - warned_at >= _WARNING_INTERVAL_S
+                and self.ends < dt.datetime.fromtimestamp(clock.now(), dt.UTC) + _WARN_BEFORE_EXPIRY
             ):
-                warned = trio.current_time()
+                warned_at = trio.current_time()
                 log.warning(
                     "the gateway's certificate ends soon",
                     ends=self.ends.isoformat(),
                     file=str(self._files[0]),
                 )
             await trio.sleep(POLL_S)
-            now = await threads.run(self._signature)
-            if (
-                now == before and now != self._seen
-            ):  # it has changed, and not again since the last check
-                self._seen = now
-                if self._read():
+            signature = await threads.run(self._signature)
+            # Reload only once the files are stable, because a renewal writes one after the other.
+            if signature == previous_signature and signature != self._loaded_signature:
+                self._loaded_signature = signature
+                if self._reload():
                     changed(self.pair)
-                    warned = -_AGAIN_S
-            before = now
+                    warned_at = -_WARNING_INTERVAL_S
+            previous_signature = signature
 
-    def _read(self) -> bool:
+    def _reload(self) -> bool:
         """Read the files, and return True if they contain a valid pair other than the current
         one."""
         try:
@@ -92,20 +93,21 @@ class PublicTls:
             )
             return False
         self.problem = ""
-        other = pair != self.pair
+        is_new = pair != self.pair
         self.pair = pair
-        if other:
+        if is_new:
             log.info("the gateway's certificate was renewed", ends=self.ends.isoformat())
-        return other
+        return is_new
 
     def _signature(self) -> _Signature:
-        """Values that change when a file is written, replaced or removed."""
-        found: list[tuple[int, int, int] | None] = []
+        """Return the modification time, size and inode of each file, or None for one that is
+        missing. These change when a file is written, replaced or removed."""
+        signatures: list[tuple[int, int, int] | None] = []
         for file in self._files:
             try:
-                is_now = file.stat()
+                stat = file.stat()
             except OSError:
-                found.append(None)
+                signatures.append(None)
             else:
-                found.append((is_now.st_mtime_ns, is_now.st_size, is_now.st_ino))
-        return tuple(found)
+                signatures.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
+        return tuple(signatures)

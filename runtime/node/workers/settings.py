@@ -1,4 +1,4 @@
-"""Makes the workers' share of the settings, when the node starts.
+"""Derives the configuration of the gateway workers from the settings, when the node starts.
 
 The keys that verify JSON Web Tokens are read then. A secret that other users of the machine could
 read is rejected. So is a key that does not fit its algorithm. Each error is one line with the file
@@ -20,12 +20,12 @@ from runtime.common.trust.tokens import BadKey, verification_key
 from runtime.node.workers.bind import GatewayFailed
 
 DRAIN: Final = 1.5
-"""Seconds that requests in flight have after SIGTERM."""
+"""How many seconds a worker gives its requests in flight to finish after SIGTERM."""
 
 
 def worker_config(settings: Settings) -> WorkerConfig:
-    """The workers' share of the settings. Raises
-    :class:`runtime.node.workers.bind.GatewayFailed`."""
+    """Return the configuration of the gateway workers. Raises
+    :class:`runtime.node.workers.bind.GatewayFailed` if the key file of a JWT issuer is unusable."""
     gateway = settings.gateway
     limit = settings.database.max_size
     return WorkerConfig(
@@ -68,7 +68,8 @@ def worker_config(settings: Settings) -> WorkerConfig:
 
 
 def read(issuer: JwtIssuer) -> Issuer:
-    """The issuer with its key. Raises :class:`runtime.node.workers.bind.GatewayFailed`."""
+    """Read and validate the key file of a configured issuer of JSON Web Tokens, and return the
+    issuer with that key. Raises :class:`runtime.node.workers.bind.GatewayFailed`."""
     path = issuer.key_file
     try:
         with path.open("rb") as file:

@@ -1,4 +1,4 @@
-"""Reports the gateway's addresses and its certificate."""
+"""Adds the gateway's URL and the state of its TLS certificate to the node's status and metrics."""
 
 from __future__ import annotations
 

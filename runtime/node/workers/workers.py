@@ -84,7 +84,7 @@ from torpor.backoff import Backoff
 @define(eq=False)
 class _PendingSnapshot:
     awaited: set[int]
-    """The workers that have not answered."""
+    """The numbers of the workers that have not responded to the frame yet."""
     unpinned: trio.Event = field(factory=trio.Event)
 
     def answered(self, worker: int) -> None:
@@ -95,25 +95,31 @@ class _PendingSnapshot:
 
 @define(eq=False)
 class PendingSnapshots:
-    """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
-    state would lose it."""
+    """Sends a frame to all workers, and waits until each has responded with :class:`Unpinned`.
+
+    This delays a Raft snapshot while sessions read an older state of the database, which the
+    snapshot's checkpoint would overwrite. :class:`Hold` and :class:`Drain` are awaited in the same
+    way."""
 
     send: Callable[[SnapshotPending | Hold | Drain], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
-    _last: int = 0
+    _last_number: int = 0
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
 
     async def unpinned(self, file: str) -> bool:
-        """Wait until no session reads an old state of the database at ``file``. Returns False after
-        :data:`SNAPSHOT_WAIT_S` seconds without such a moment."""
+        """Wait until each worker has reported that none of its sessions reads an old state of the
+        database at ``file``. Returns False if that takes more than :data:`SNAPSHOT_WAIT_S`
+        seconds."""
         return await self.confirmed(lambda number: SnapshotPending(number, file), SNAPSHOT_WAIT_S)
 
     async def confirmed(
         self, frame: Callable[[int], SnapshotPending | Hold | Drain], within: float
     ) -> bool:
-        """Whether every worker responds to the frame within so many seconds."""
-        self._last += 1
-        number = self._last
+        """Send a frame to all workers, and return whether each has responded or exited within
+        ``within`` seconds. ``frame`` builds the frame from the number that its responses will
+        carry."""
+        self._last_number += 1
+        number = self._last_number
         snapshot = self._running[number] = _PendingSnapshot(set(self.send(frame(number))))
         try:
             if snapshot.awaited:
@@ -159,8 +165,8 @@ class GatewayHost:
     """Is called with every frame, in the order in which each worker sent them. It must not block,
     and may call the methods of this object."""
     internal: socket.socket | None = None
-    """The bound socket for other nodes' gateways, which this object closes. None: it accepts no
-    queries from them."""
+    """The listening socket for queries that the gateways of other nodes forward, or None if this
+    gateway accepts none. This object closes the socket."""
     tls: PublicTls | IssuedTls | None = None
     """The certificate for clients; None means plain HTTP."""
     longest_s: float = 60.0
@@ -168,34 +174,37 @@ class GatewayHost:
     stderr: int | None = None
     """A descriptor to which workers write their log; None means our standard error."""
     served: Callable[[Served], None] = lambda _: None
-    """Is called with what each worker has counted."""
+    """Is called with each worker's reports of the requests that it has served."""
     lease: Callable[[], Lease] = Lease
     """Returns the frame that renews a worker's lease."""
     managed: Callable[[Operate | Abandoned | Audited], None] = lambda _: None
-    """Is called with each management request, and each change for the audit log."""
+    """Is called with the frames for the management API: a request, the notice that its client has
+    abandoned it, or an entry for the audit log."""
     bind: Callable[[str, str], Awaitable[socket.socket]] = bound
-    """Opens the socket for clients."""
+    """The function that opens the listening socket for clients. Tests replace it."""
     start_worker: Callable[..., Awaitable[WorkerProcess]] = start
-    """See :func:`runtime.node.workers.process.start`."""
+    """The function that starts a worker's process, by default
+    :func:`runtime.node.workers.process.start`. Tests replace it."""
     url: str = field(default="", init=False)
     """The URL for clients. It is empty until the socket is bound."""
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _sets: dict[str, bytes] = field(factory=dict[str, bytes], init=False)
-    """The packed frames about migration sets, for later workers. The key of SetsLoaded is empty."""
+    """The latest packed :class:`MigrationSets` frame of each application, which is sent to workers
+    that start later. The :class:`SetsLoaded` frame is stored under the empty string."""
     _submitted: dict[tuple[int, int], trio.MemorySendChannel[Submitted]] = field(
         factory=dict[tuple[int, int], trio.MemorySendChannel[Submitted]], init=False
     )
     """The channels for the responses to submitted requests, by worker number and request number."""
     _numbers: Iterator[int] = field(factory=itertools.count, init=False)
-    _started: int = field(default=0, init=False)
+    _last_worker_number: int = field(default=0, init=False)
     _local_key: str = field(init=False, repr=False)
     _slots: list[Slot] = field(factory=list[Slot], init=False)
     _nursery: trio.Nursery | None = field(default=None, init=False)
     _restart: Restart | None = field(default=None, init=False)
     _listener: socket.socket | None = field(default=None, init=False)
     _stopping: trio.Event = field(factory=trio.Event, init=False)
-    _idle: trio.Event = field(factory=trio.Event, init=False)
+    _all_reaped: trio.Event = field(factory=trio.Event, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.snapshots = PendingSnapshots(lambda frame: self.send(None, frame))
@@ -203,14 +212,15 @@ class GatewayHost:
         self.config = attrs.evolve(self.config, local_key=digest)
 
     def local_access(self) -> dict[str, str]:
-        """How a command on this machine reaches the gateway: its ``url``, the ``certificate`` that
-        it presents (PEM, or empty), and an operator's ``key``. That key is stored nowhere, and only
-        this gateway accepts it, until the node ends."""
+        """Return what a command on this machine needs to reach the gateway: its ``url``, the
+        ``certificate`` that it presents (PEM, or empty), and an operator's ``key``. That key is
+        stored nowhere, and only this gateway accepts it, until the node ends."""
         url = self.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
-        found = _CERTIFICATE.search(self.config.certificate)  # its file may hold the key too
+        # Return only the certificate, because its file may hold the private key too.
+        certificate = _CERTIFICATE.search(self.config.certificate)
         return {
             "url": url,
-            "certificate": found[0].decode() if found else "",
+            "certificate": certificate[0].decode() if certificate else "",
             "key": self._local_key,
         }
 
@@ -243,7 +253,7 @@ class GatewayHost:
             self._nursery = None
             listener.close()
             self._close()
-            self._idle.set()
+            self._all_reaped.set()
 
     async def check(self) -> None:
         """Wait until the first workers serve, and one of them has run a statement in a sandbox.
@@ -266,16 +276,15 @@ class GatewayHost:
             self.internal.close()
 
     async def restart(self) -> int:
-        """Replace each worker by a new one, one after another. Returns their number when all new
-        ones serve. Meanwhile the old ones finish their requests. A call during a restart waits for
-        that restart. Raises :class:`NotRestarted`."""
+        """Replace the workers with new ones, one after another. Returns the number of workers once
+        all new ones serve. Meanwhile the old ones finish their requests. A call during a restart
+        waits for that restart. Raises :class:`NotRestarted`."""
         if self._nursery is None or self._stopping.is_set():
             raise NotRestarted("the gateway is stopping")
         if self._restart is None:
             self._restart = Restart()
-            self._nursery.start_soon(
-                self._replace_all, self._restart
-            )  # in a task of its own, since the caller may give up waiting
+            # The restart has a task of its own, so that it goes on if the caller is cancelled.
+            self._nursery.start_soon(self._replace_all, self._restart)
         restart = self._restart
         await restart.ended.wait()
         if restart.because:
@@ -308,7 +317,7 @@ class GatewayHost:
         self._slots.remove(slot)
         slot.left.set()
         worker = slot.worker
-        if worker is None:  # it has ended, and the next one is not started yet
+        if worker is None:  # The slot's worker has exited, and was not started again yet.
             slot.scope.cancel()
         elif worker.joined:
             worker.send(pack(Leave(self.longest_s, IDLE_S)))
@@ -323,19 +332,20 @@ class GatewayHost:
         await self.snapshots.confirmed(Drain, within)
 
     async def stop_accepting(self) -> None:
-        """Stop all workers, and return when they are reaped. After SIGTERM their requests may
-        finish within the drain, so the node should keep responding to them. Then comes SIGKILL.
+        """Stop all workers, and return when they are reaped. After SIGTERM a worker has
+        ``config.drain_s`` seconds to finish its requests, so the node should keep responding to its
+        frames. After that it is killed.
 
         The sockets are shut down first. Otherwise the kernel would still accept connections and
         reset them later, and their clients would not know the outcome of a write.
         """
         self._stopping.set()
         for listener in self._sockets().values():
-            with suppress(OSError):  # it is closed already, or this system cannot do it
+            with suppress(OSError):  # The socket is closed already, or cannot be shut down.
                 listener.shutdown(socket.SHUT_RD)
         for worker in self._running.values():
             worker.process.terminate()
-        await self._idle.wait()
+        await self._all_reaped.wait()
 
     def send(self, worker: int | None, frame: ToWorker) -> list[int]:
         """Send a frame to one worker, or to all (None). Returns the numbers of those that get it,
@@ -361,7 +371,8 @@ class GatewayHost:
         self._reconfigure(Writes(taken), writes=taken)
 
     def restrict(self, short: ShortOfDisk) -> None:
-        """Send the workers the complete list of databases that take only writes that delete."""
+        """Send the workers the complete list of databases that are short of disk space, and so
+        accept only writes that delete."""
         self._reconfigure(short, short_of_disk=short.incarnations)
 
     def limit(self, full: Full) -> None:
@@ -377,8 +388,9 @@ class GatewayHost:
         self._reconfigure(TokenKeys(keys), token_keys=keys)
 
     async def hold(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
-        """Keep new queries from this run of rqlited for ``seconds``. A value of 0 ends that.
-        Returns whether the queries in flight have ended within ``within`` seconds."""
+        """Make the workers hold back new queries to the rqlited process number ``run`` of a
+        database, which is about to be restarted, for at most ``seconds``. A value of 0 ends the
+        hold. Returns whether the queries in flight have ended within ``within`` seconds."""
         return await self.snapshots.confirmed(
             lambda number: Hold(number, incarnation, run, seconds), within
         )
@@ -414,16 +426,16 @@ class GatewayHost:
             if worker.number not in self._running:
                 raise trio.EndOfChannel
             worker.send(pack(frame))
-            found = await response.receive()
+            submitted = await response.receive()
         except trio.EndOfChannel:
             raise ApiError(
                 "unavailable", "a gateway worker ended during the request: see the node's log"
             ) from None
         finally:
             del self._submitted[key]
-        if found.type:
-            raise ApiError(found.type, found.detail, limit=found.limit)
-        return found.body
+        if submitted.type:
+            raise ApiError(submitted.type, submitted.detail, limit=submitted.limit)
+        return submitted.body
 
     def _use_certificate(self, pair: Pair) -> None:
         """Use this certificate for clients from now on."""
@@ -469,8 +481,8 @@ class GatewayHost:
 
     async def _run_worker(self, slot: Slot) -> int | None:
         """Run one worker until it is reaped. Returns its exit code."""
-        self._started += 1
-        worker = await self.start_worker(self._started, self._sockets(), self.stderr)
+        self._last_worker_number += 1
+        worker = await self.start_worker(self._last_worker_number, self._sockets(), self.stderr)
         slot.worker = worker
         self._running[worker.number] = worker
         worker.send(pack(attrs.evolve(self.config, worker=worker.number)))
@@ -480,7 +492,7 @@ class GatewayHost:
                 nursery.start_soon(worker.write)
                 nursery.start_soon(worker.read, partial(self._on_frame, worker, slot))
                 nursery.start_soon(worker.lease, self.config.lease_s, self.lease)
-                if self._stopping.is_set():  # it started while the stop began
+                if self._stopping.is_set():  # The stop began while this worker was starting.
                     worker.process.terminate()
                 nursery.start_soon(worker.kill_when_late, self._stopping, self.config.drain_s)
                 nursery.start_soon(worker.kill_when_late, slot.left, self.longest_s)
@@ -502,9 +514,10 @@ class GatewayHost:
         return worker.process.returncode
 
     def _sockets(self) -> dict[str, socket.socket]:
-        """The sockets, under the names of the worker's options."""
-        given = {"listen": self._listener, "internal": self.internal}
-        return {name: sock for name, sock in given.items() if sock is not None}
+        """Return the listening sockets that a worker inherits, keyed by the command-line option
+        that passes each one."""
+        sockets = {"listen": self._listener, "internal": self.internal}
+        return {name: sock for name, sock in sockets.items() if sock is not None}
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
         check_sender(frame, worker.number)

@@ -23,12 +23,15 @@ _DEFINITIONS: Final = """
     SELECT type, name, sql FROM sqlite_schema
     WHERE sql NOT NULL AND (name NOT GLOB 'sqlite_*' OR name = 'sqlite_sequence')
     ORDER BY type != 'table', name = 'sqlite_sequence', rowid"""
-"""Indexes, triggers and views come after all rows, so that no trigger fires during the load."""
+"""Selects the definitions in the order of the dump. Indexes, triggers and views come after all
+tables and their rows, so that no trigger fires while the dump is loaded."""
 _LITERAL: Final = """CAST(iif(
     typeof({0}) = 'text' AND (instr(CAST({0} AS BLOB), x'00') OR instr(CAST({0} AS BLOB), x'0d')),
     'CAST(' || quote(CAST({0} AS BLOB)) || ' AS TEXT)', quote({0})) AS BLOB)"""
-"""The SQL literal of a column's value, as bytes, since a text may not be UTF-8. quote() ends a text
-at a zero byte, and the shell removes a carriage return at the end of a line."""
+"""An SQL expression that gives the literal for the value of the column ``{0}``. The result is a
+blob, since a text may not be UTF-8. A text with a zero byte or a carriage return is written in
+hexadecimal, because quote() ends a text at a zero byte, and the shell removes a carriage return at
+the end of a line."""
 _MISREAD: Final = re.compile(
     r"""
       '[^']*+' | "[^"]*+" | `[^`]*+` | \[[^\]]*+\] | --[^\n]*+ | /\*.*?(?:\*/|\Z)
@@ -38,7 +41,9 @@ _MISREAD: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL | re.IGNORECASE,
 )
-"""Its groups match what the shell may misread. The rest skips quoted texts, comments and words."""
+"""The named groups match the parts of a definition that the ``sqlite3`` shell may read differently
+from SQLite; see :func:`_for_shell`. The other alternatives only skip over quoted texts, comments
+and words."""
 
 
 def dump(database: Database) -> Iterator[bytes]:
@@ -63,7 +68,8 @@ def dump(database: Database) -> Iterator[bytes]:
             continue
         definition = _for_shell(sql)
         if kind == "table":
-            # sqld writes this clause too. An import knows by it that the dump is not rqlite's.
+            # libSQL's server also writes IF NOT EXISTS. An import recognizes by this clause that a
+            # dump does not come from rqlite.
             yield f"CREATE TABLE IF NOT EXISTS{definition[len('CREATE TABLE') :]};\n".encode()
             yield from _rows(database, name)
         else:
@@ -92,8 +98,9 @@ def _for_shell(sql: str) -> str:
 
 
 def _sequences(database: Database) -> Iterator[bytes]:
-    """Yield the counters of AUTOINCREMENT. Their table may not exist after the load if it is empty,
-    because SQLite creates it with the first table that needs it."""
+    """Yield the statements that restore the AUTOINCREMENT counters. If there are none, yield
+    nothing, not even a DELETE: ``sqlite_sequence`` may then not exist when the dump is loaded,
+    because SQLite creates it only with the first table that needs it."""
     if rows := [*_rows(database, "sqlite_sequence")]:
         yield b"DELETE FROM sqlite_sequence;\n"
         yield from rows
@@ -103,7 +110,7 @@ def _rows(database: Database, table: str) -> Iterator[bytes]:
     columns = stored_columns(database, table)
     stored = [*map(quoted, columns)]
     declared = database.execute("SELECT name FROM pragma_table_info(?)", [table]).fetchall()
-    if len(columns) > len(declared):  # the first is the row id, which an INSERT has to name
+    if len(columns) > len(declared):  # The first column is the row id, which INSERT must name.
         insert = f"INSERT INTO {quoted(table)}({','.join([columns[0], *stored[1:]])}) VALUES("
     else:
         insert = f"INSERT INTO {quoted(table)} VALUES("

@@ -22,10 +22,11 @@ _MEMORY: Final = 1 << 30
 
 
 def export(outer: OuterFile, into: Path) -> None:
-    """Write the tenant's database to the new file ``into``. A second copy is beside it meanwhile.
-    Raises apsw.Error, OSError, and what the reads of ``outer`` raise."""
-    # From a file that it may not write, SQLite copies a table with a CHECK in another way: its rows
-    # get new ids, and a generated column is an error.
+    """Write the tenant's database to the new file ``into``. A temporary copy of the database exists
+    in the same directory while this runs. Raises apsw.Error, OSError, and what the reads of
+    ``outer`` raise."""
+    # Copy the pages to a writable file first. From a read-only file, VACUUM INTO copies a table
+    # with a CHECK in another way: its rows get new ids, and a generated column is an error.
     inner = into.with_name(f".{into.name}.inner")
     try:
         metadata = convert.unwrap(outer, inner)
@@ -39,8 +40,9 @@ def export(outer: OuterFile, into: Path) -> None:
 
 
 def export_sql(outer: OuterFile, into: Path, max_bytes: int) -> bool:
-    """Write the tenant's database as SQL, with the errors of :func:`export`. Returns False if it
-    has stopped because the text exceeds ``max_bytes``."""
+    """Write the tenant's database as an SQL dump to the new file ``into``. Returns False if it has
+    stopped early because the dump exceeds ``max_bytes``. Raises the same errors as
+    :func:`export`."""
     inner = into.with_name(f".{into.name}.inner")
     try:
         convert.unwrap(outer, inner)
@@ -57,8 +59,8 @@ def export_sql(outer: OuterFile, into: Path, max_bytes: int) -> bool:
 def main(into: Path, sql_bytes: int, files: list[Path]) -> None:
     """Export the :class:`OuterFile` at the paths ``files``: as SQL of at most ``sql_bytes``, or as
     a database if that is 0. The process sends one message when it is confined. Its second message
-    is empty if the copy is whole. Otherwise it is :data:`TOO_LARGE`, or says how the replica is
-    damaged."""
+    is empty if the export is complete. Otherwise it is :data:`TOO_LARGE`, or says how the replica
+    is damaged."""
     channel = limits.enter(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))
     answer = b""
     try:

@@ -52,8 +52,9 @@ DAMAGED_TRAILER: Final = (
 
 
 def build(source: Path, into: Path, *, foreign_keys: bool = True) -> Findings:
-    """Run both steps of an admin's import in this process, for a file of the person who runs it.
-    ``into`` becomes an outer file. Returns and raises as :func:`copy` does."""
+    """Import ``source`` into the new outer file ``into``, with an admin's rights. Both steps
+    (:func:`copy` and :func:`import_wrap.wrap`) run in this process without a sandbox, so use it
+    only for the user's own file. Returns and raises as :func:`copy` does."""
     inner = Path(f"{into}-inner")
     try:
         findings = copy(source, inner, 0, foreign_keys=foreign_keys, admin=True)
@@ -91,22 +92,22 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
     try:
         if is_outer:
             with outer.opened(source) as replica:
-                if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
+                if 0 < 2 * max_bytes < replica.page_count * PAGE:  # Free pages are not stored.
                     raise ApiError(
                         "too-large", f"it has more than {max_bytes} bytes of pages", limit="file"
                     )
-                brought = convert.unwrap(replica, plain)
+                source_metadata = convert.unwrap(replica, plain)
             readable = plain
         else:
-            brought = convert.read_trailer(source)
+            source_metadata = convert.read_trailer(source)
             readable, findings.notes = import_libsql.normalised(source, plain)
-        metadata = brought if brought and admin else convert.Metadata(foreign_keys)
+        metadata = source_metadata if source_metadata and admin else convert.Metadata(foreign_keys)
         with connected(immutable(readable)) as old:
             kinds = _validate(old, findings, admin=admin)
             with connected(into) as new:
                 _configure(new, max_bytes)
-                _tables(old, new, readable, kinds, findings)
-                _after_the_rows(old, new, kinds)
+                _copy_tables(old, new, readable, kinds, findings)
+                _copy_other_objects(old, new, kinds)
             verify(old, into, kinds, findings, foreign_keys=metadata.foreign_keys)
         convert.append_trailer(into, metadata)
     except apsw.FullError:
@@ -127,13 +128,14 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
 
 
 def _validate(old: Database, findings: Findings, *, admin: bool) -> Kinds:
-    """Return the source's definitions, and add a note for what the copy will not keep as it is."""
+    """Validate the source database ``old``, and return its definitions. Add a note to ``findings``
+    for each table that the import leaves out, and for each column whose values it converts."""
     mistyped = set[str]()
     kinds = definitions(old, admin=admin, mistyped=mistyped.add)
     findings.notes += [
         f"left out the table {table}, which has {contents}"
         for table, contents in LEFT_OUT.items()
-        if _has(old, table)
+        if _has_table(old, table)
     ]
     findings.notes += [converted(column) for column in sorted(mistyped)]
     return kinds
@@ -148,8 +150,8 @@ def _configure(new: Database, max_bytes: int) -> None:
 
 
 def _create(new: Database, definition: Definition) -> None:
-    """Run a definition. Raises :class:`ApiError` if it needs something that Torpor lacks, such as a
-    function in a CHECK or a collation."""
+    """Execute a CREATE statement in the new database. Raises :class:`ApiError` if the statement
+    needs something that Torpor lacks, such as a function in a CHECK or a collation."""
     try:
         new.execute(vector_index.as_stored(new, definition.sql))
     except apsw.SQLError as error:
@@ -178,10 +180,13 @@ def _drop_failing_columns(old: Database, new: Database, table: str, findings: Fi
     return has_dropped
 
 
-def _tables(old: Database, new: Database, source: Path, kinds: Kinds, findings: Findings) -> None:
+def _copy_tables(
+    old: Database, new: Database, source: Path, kinds: Kinds, findings: Findings
+) -> None:
     """Create the tables and copy their rows. OR ABORT overrides a table's own conflict clause,
     which could skip or replace rows."""
-    # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
+    # SQLite attaches only a file of the same encoding. If the source is not in UTF-8, its rows are
+    # copied through Python instead.
     attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
     tables = [*kinds["table"], *kinds["shadow"]]
     for table in tables:
@@ -209,14 +214,14 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds, findings: 
         new.execute(f"{_WRITABLE}; {restore}; {_RELOAD}", [table.sql, table.name])
 
 
-def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
-    """Copy everything that comes after the rows: sequences, virtual tables, indexes, views,
-    triggers, statistics, and the header's fields."""
-    new.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # no definition can reach another file then
-    if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
-        counted = {table.name for table in kinds["table"] + kinds["shadow"]}
+def _copy_other_objects(old: Database, new: Database, kinds: Kinds) -> None:
+    """Copy all that has to wait until the tables have their rows: AUTOINCREMENT counters, virtual
+    tables, indexes, views, triggers, statistics, ``user_version`` and ``application_id``."""
+    new.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # This keeps definitions from reaching other files.
+    if _has_table(old, "sqlite_sequence") and _has_table(new, "sqlite_sequence"):
+        copied_tables = {table.name for table in kinds["table"] + kinds["shadow"]}
         for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
-            if name in counted and isinstance(last, int):
+            if name in copied_tables and isinstance(last, int):
                 new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
                 new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
     new.execute(_WRITABLE)
@@ -228,7 +233,7 @@ def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
     new.execute(_RELOAD)
     for definition in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
         _create(new, definition)
-    if _has(old, "sqlite_stat1"):
+    if _has_table(old, "sqlite_stat1"):
         new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
         rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
         new.executemany("INSERT INTO sqlite_stat1(rowid, tbl, idx, stat) VALUES (?,?,?,?)", rows)
@@ -237,17 +242,18 @@ def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
         new.execute(f"PRAGMA {pragma} = {value}")
 
 
-def _has(database: Database, table: str) -> bool:
+def _has_table(database: Database, table: str) -> bool:
     sql = "SELECT 1 FROM main.sqlite_schema WHERE name = ?"
     return bool(database.execute(sql, [table]).fetchall())
 
 
 def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
-    """Build the inner file of the import in ``place``. The process sends one message when it is
-    confined. Its second message has two parts with a space between them: :data:`FINDINGS` and their
-    JSON after a success, or else the type and the detail of an error."""
+    """Build the inner file of the import whose directory is ``place``. The process sends one
+    message when it is confined. Its second message has two parts with a space between them:
+    :data:`FINDINGS` and their JSON after a success, or else the type and the detail of an error."""
     inner = place / INNER
-    with connected() as database:  # for sorting
+    # Put the temporary files of SQLite's sorts where the confined process may write.
+    with connected() as database:
         database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")
     channel = import_wrap.confine(place, inner.parent, max_bytes)
     try:

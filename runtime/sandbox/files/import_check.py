@@ -1,9 +1,9 @@
 """Validates the schema and the pages of an untrusted SQLite file.
 
-A file must not bring in what a statement could not, and nothing of a damaged file may come
-in. To find out, SQLite has to read the file, and to evaluate some of its definitions. So a gateway
-does this only in a confined process (:mod:`runtime.sandbox.files.import_build`).
-"""
+An imported file may contain only what SQL statements could have created, and a damaged file is
+rejected as a whole. To check that, SQLite has to read the file, and to evaluate some of its
+definitions. So a gateway does this only in a confined process
+(:mod:`runtime.sandbox.files.import_build`)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ _INTERNAL: Final = frozenset(
         "CREATE TABLE sqlite_stat1(tbl,idx,stat)",
     }
 )
-"""The definitions that SQLite makes by itself. Nothing else may have such a name."""
+"""The definitions of the tables that SQLite creates by itself. An import rejects other names that
+begin with ``sqlite_``, except those in :data:`LEFT_OUT`."""
 LEFT_OUT: Final = {
     "sqlite_stat2": "samples for the query planner",
     "sqlite_stat3": "samples for the query planner",
@@ -37,25 +38,28 @@ LEFT_OUT: Final = {
     "sqlite_torpor_keys": "the idempotency keys of Torpor 0.2.0",
 }
 """The tables that are not imported, and what they contain."""
-_ODD: Final = """SELECT quote(name) FROM sqlite_schema
+_MALFORMED_ENTRIES: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
 """Finds malformed entries of the schema. SQLite accepts such entries, though it never writes them,
 and the import would silently leave them out."""
 _MISTYPED: Final = re.compile(r"(?:NUMERIC|TEXT|non-[A-Z]+) value in (.*)", re.DOTALL)
-"""SQLite reports this after ADD COLUMN with some defaults, and after libSQL's ALTER COLUMN. The
-INSERT of such a value converts it, or fails if the table is STRICT and it cannot."""
+"""Matches the finding of ``PRAGMA quick_check`` that a value does not have its column's type. That
+happens after ADD COLUMN with some defaults, and after libSQL's ALTER COLUMN. When the import
+inserts such a value, SQLite converts it, or fails if the table is STRICT and it cannot."""
 _HARMLESS: Final = (
     "NULL value in ",
     "CHECK constraint failed in ",
     "malformed inverted index ",
     "unable to validate the inv",
 )
-"""SQLite reports these for undamaged files too: after the same statements, and for a full-text
-index that lags behind its content. A NULL that really violates a constraint fails at its INSERT,
-and :mod:`runtime.sandbox.files.import_verify` reports the rest."""
+"""The beginnings of findings of ``PRAGMA quick_check`` that do not mean damage. They also appear
+after ADD COLUMN or libSQL's ALTER COLUMN, and for a full-text index that lags behind its content. A
+NULL that really violates a constraint fails when the import inserts it, and
+:mod:`runtime.sandbox.files.import_verify` reports the rest."""
 _MVCC_VERSIONS: Final = b"\xff\xff"
-"""The versions of the file format, at offset 18, while Turso's journal mode is MVCC."""
+"""The two bytes at offset 18 of the header (the versions of the file format) in a file whose
+journal mode is Turso's MVCC."""
 
 
 @frozen
@@ -69,11 +73,13 @@ class Definition:
 
 
 Kinds = defaultdict[str, list[Definition]]
-"""Definitions by their kind. That of a table may also be ``virtual`` or ``shadow``."""
+"""The definitions of a database, grouped by kind: ``table``, ``index``, ``view`` and ``trigger``.
+Virtual tables and their shadow tables are under ``virtual`` and ``shadow``, not under ``table``."""
 
 
 def check_whole(file: Path) -> None:
-    """Check a file by its first bytes and its size. Raises :class:`ApiError` and OSError."""
+    """Check by its header and its size that a file is a SQLite database whose last page is
+    complete. Raises :class:`ApiError` if it is not, and OSError."""
     with file.open("rb") as start:
         head = start.read(HEADER)
         size = file.stat().st_size
@@ -93,22 +99,24 @@ def definitions(
     database: Database, *, admin: bool = True, mistyped: Callable[[str], object] = lambda _: None
 ) -> Kinds:
     """Check that a database is not damaged, and return its schema without SQLite's own tables. The
-    schema may only contain what could also come in as statements, and virtual tables only for an
-    ``admin``. ``mistyped`` is called with ``table.column`` for each value that the import will
-    convert. Raises :class:`ApiError` and apsw.Error."""
+    schema may contain only what SQL statements could have created, and virtual tables only if the
+    caller is an ``admin``. ``mistyped`` is called with ``table.column`` for each value that the
+    import will convert. Raises :class:`ApiError` and apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
-    if odd := database.execute(_ODD).fetchone():
-        raise ApiError("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
-    # The definitions come first: the check of the data evaluates some of them.
-    found: list[tuple[str, str, str | None]] = database.execute(
+    if malformed := database.execute(_MALFORMED_ENTRIES).fetchone():
+        raise ApiError(
+            "invalid-file", f"its entry {malformed[0]} in sqlite_schema was changed by hand"
+        )
+    # Validate the definitions first, because the check of the data evaluates some of them.
+    entries: list[tuple[str, str, str | None]] = database.execute(
         "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
     ).fetchall()
     schema = [
         Definition(kind, name, _validated(name, sql))
-        for kind, name, sql in found
+        for kind, name, sql in entries
         if sql and sql not in _INTERNAL and name not in LEFT_OUT
     ]
-    # From here on SQLite runs the code of a virtual table on the file's pages.
+    # Reject virtual tables now, because the steps below run their native code on the file's pages.
     for definition in schema if not admin else ():
         if module_of(definition.sql) is not None:
             raise ApiError(
@@ -155,8 +163,8 @@ def module_of(sql: str) -> str | None:
 
 
 def _validated(name: str, sql: str) -> str:
-    """Return the text of a definition, if a statement could have made it. Otherwise raise
-    :class:`ApiError`."""
+    """Return the SQL of an entry of ``sqlite_schema``. Raises :class:`ApiError` unless it is a
+    single CREATE statement that Torpor would also accept from a client."""
     if name.lower().startswith("sqlite_"):
         raise ApiError("invalid-file", f"the name {name!r} is reserved")
     (text, verb), *more = lexer.split(sql, 1)

@@ -1,12 +1,11 @@
-"""Turns what only libSQL understands into what SQLite does, for scripts and for files.
+"""Translates libSQL's extensions into plain SQLite, in imported SQL scripts and database files.
 
 libSQL's ALTER COLUMN needs no translation. It leaves the rows as they were, and an import inserts
 them again, so they get the column's new type and are checked against its new constraints.
 
 libSQL keeps a vector index in shadow tables, and leaves the index's own b-tree empty, which SQLite
-calls damage. So those tables are dropped, and the index becomes a placeholder until it is created
-again (:mod:`runtime.sandbox.vectors.index`).
-"""
+reports as corruption. So those tables are dropped, and the index becomes a placeholder until it is
+created again (:mod:`runtime.sandbox.vectors.index`)."""
 
 from __future__ import annotations
 
@@ -25,10 +24,11 @@ VIOLATION: Final = (
     "the source has rows that violate this constraint, as libSQL's ALTER COLUMN can leave them; "
     "correct or delete them there, and import it again"
 )
-"""What to say after a failed constraint."""
+"""The advice that is appended to SQLite's error when an imported row violates a constraint."""
 _RANDOM: Final = re.compile("random", re.IGNORECASE)
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
-"""With this, SQLite also reads ``sqlite_schema`` if it cannot parse all of its definitions."""
+"""With this pragma, SQLite reads ``sqlite_schema`` even if it cannot parse all of its
+definitions."""
 _DEFINITIONS: Final = "SELECT rowid, name, sql FROM sqlite_schema WHERE typeof(sql) = 'text'"
 VECTOR_INDEXES: Final = "libsql_vector_meta_shadow"
 """The table in which libSQL lists its vector indexes."""
@@ -42,8 +42,8 @@ def translated(sql: str) -> tuple[str, list[str]]:
     statements = [text for text, _verb in lexer.split(sql, len(sql))]
     plain = [_without_random_rowid(text) for text in statements]
     changes = [
-        f"removed RANDOM ROWID from table {_table(before)}: its rows keep their ids, and new rows "
-        "get ascending ones"
+        f"removed RANDOM ROWID from table {_table_name(before)}: its rows keep their ids, and "
+        "new rows get ascending ones"
         for before, after in zip(statements, plain, strict=True)
         if before != after
     ]
@@ -93,7 +93,8 @@ def _placeholder(name: str, sql: str) -> str:
 
 
 def _without_random_rowid(sql: str) -> str:
-    """Remove that option from one statement, if it is a CREATE TABLE."""
+    """Remove libSQL's table option RANDOM ROWID from a CREATE TABLE statement. Any other statement
+    is returned unchanged."""
     if lexer.words(sql, 2) != ["create", "table"]:
         return sql
     spans = [*lexer.spans(sql)]
@@ -109,7 +110,7 @@ def _without_random_rowid(sql: str) -> str:
     return f"{sql[: spans[last][1]]} {kept}".rstrip()
 
 
-def _table(create: str) -> str:
-    """The name in a CREATE TABLE statement."""
+def _table_name(create: str) -> str:
+    """Return the name of the table that a CREATE TABLE statement creates."""
     tokens = [*lexer.tokens(create)]
     return lexer.unquoted(tokens[tokens.index("(") - 1])

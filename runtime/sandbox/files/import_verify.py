@@ -70,7 +70,8 @@ def verify(
 
 
 def _restrict_like_a_session(database: Any) -> None:
-    """Take away what a client's connection lacks, so that the same statements fail here."""
+    """Restrict a connection as that of a client is restricted, so that the statements that would
+    fail for a client fail here too."""
 
     def authorize(action: int, _first: object, function: object, *_rest: object) -> int:
         is_forbidden = action == apsw.SQLITE_FUNCTION and function in FORBIDDEN_FUNCTIONS
@@ -100,12 +101,12 @@ def _failing_statements(
     # Only a query that runs makes these modules look for their table or for their tokenizer.
     # The search has one letter, since a longer word is a phrase of trigrams, which some reject.
     if module in _FULL_TEXT:
-        read = f"SELECT rowid FROM {name} WHERE {name} MATCH 'a'"
+        read_sql = f"SELECT rowid FROM {name} WHERE {name} MATCH 'a'"
     elif module in _READ_ONLY:
-        read = f"SELECT * FROM {name}"
+        read_sql = f"SELECT * FROM {name}"
     else:
-        read = f"EXPLAIN SELECT * FROM {name}"
-    if error := _error_of(database, read):
+        read_sql = f"EXPLAIN SELECT * FROM {name}"
+    if error := _error_of(database, read_sql):
         return [f"{subject} cannot be read: {error}"]
     if module in _READ_ONLY:
         return []
@@ -114,7 +115,8 @@ def _failing_statements(
     for verb, sql in _writes(database, definition.name).items():
         if error := _error_of_write(database, sql, foreign_keys):
             verbs_by_error[error].append(verb)
-    # A view has only the writes for which it has a trigger.
+    # A view accepts only the writes for which it has an INSTEAD OF trigger, so this error is no
+    # defect.
     verbs_by_error.pop(f"cannot modify {definition.name} because it is a view", None)
     return [
         f"writes to {subject} fail ({', '.join(verbs)}): {error}"
@@ -123,8 +125,8 @@ def _failing_statements(
 
 
 def _writes(database: Database, table: str) -> dict[str, str]:
-    """Return a statement for each verb. Together they use every default, constraint, index and
-    trigger of a table or a view."""
+    """Return an INSERT, an UPDATE and a DELETE for a table or a view, keyed by their verbs.
+    Compiling the three involves every default, constraint, index and trigger that it has."""
     columns = database.execute("SELECT name FROM pragma_table_info(?)", [table]).fetchall()
     assignments = ", ".join(f"{quoted(column)} = NULL" for (column,) in columns)
     return {
@@ -135,20 +137,24 @@ def _writes(database: Database, table: str) -> dict[str, str]:
 
 
 def _error_of_write(database: Any, sql: str, foreign_keys: bool) -> str | None:
-    """Compile a write without foreign keys first, to tell their errors from the others."""
+    """Compile a write without running it, and return the text of its error, or None. It is compiled
+    with foreign keys off and then, if ``foreign_keys`` is set, with them on, so that an error that
+    they cause gets its own advice."""
     database.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
     error = _error_of(database, f"EXPLAIN {sql}")
     if error or not foreign_keys:
         return error
     database.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 1)
-    # The comment avoids apsw's cache, because SQLite does not compile an EXPLAIN again.
+    # The SQL comment makes the text differ from the one above. Otherwise apsw would take the
+    # statement from its cache, and SQLite does not recompile a cached EXPLAIN.
     error = _error_of(database, f"EXPLAIN {sql} -- with foreign keys")
     return error and f"{error}; correct the foreign key, or switch foreign keys off"
 
 
 def _check_constraints(database: Database, table: Definition, findings: Findings) -> None:
-    """Report the rows that violate a CHECK. A condition such as ``until > CURRENT_TIMESTAMP`` held
-    when the row was written, and need not hold now."""
+    """Add a note to ``findings`` if rows of a table violate a CHECK. That is no error, because a
+    condition such as ``until > CURRENT_TIMESTAMP`` held when the row was written, and need not hold
+    now."""
     if "check" not in map(str.lower, lexer.tokens(table.sql)):
         return
     query = "SELECT count(*) FROM pragma_quick_check(?) WHERE quick_check = ?"
@@ -171,8 +177,9 @@ def _check_constraints(database: Database, table: Definition, findings: Findings
 
 
 def _recomputed_values(source: Database, built: Database, table: str) -> list[str]:
-    """Return a note for each STORED column whose expression has given other values than the source
-    has. For example, this SQLite turns a REAL into text with more digits than libSQL does."""
+    """Return a note for each STORED generated column that has other values in the new file than in
+    the source, because the import has computed them again. For example, this SQLite turns a REAL
+    into text with more digits than libSQL does."""
     notes: list[str] = []
     for column in generated_columns(built, table, STORED):
         pairs = zip(_literals(source, table, column), _literals(built, table, column), strict=True)
@@ -189,7 +196,8 @@ def _recomputed_values(source: Database, built: Database, table: str) -> list[st
 def _literals(database: Database, table: str, column: str) -> Iterator[str]:
     """Yield the values of a column as SQL literals, in the order of the table's key."""
     ((encoding,),) = database.execute("PRAGMA encoding")
-    # Only a table without row ids has an index of its own name.
+    # For the name of a table, index_info returns the primary key if the table is WITHOUT ROWID, and
+    # otherwise nothing.
     key = database.execute("SELECT name FROM pragma_index_info(?)", [table]).fetchall()
     order = f"ORDER BY {', '.join(quoted(name) for (name,) in key)}" if key else ""
     # The literals are read as bytes, because a text need not be Unicode.

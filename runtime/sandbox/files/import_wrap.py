@@ -1,9 +1,8 @@
 """The second process of an import, which stores the pages of the inner file in a new outer file.
 
 The node and rqlited open outer files outside a sandbox, and rely on their schema being ours. So the
-process in which SQLite has read the upload must not write one: the upload may have taken it over.
-Here the tenant's pages are only blobs.
-"""
+first process, in which SQLite has read the upload, must not write one: a malicious upload may have
+taken control of that process. This process treats the tenant's pages only as blobs."""
 
 from __future__ import annotations
 
@@ -20,13 +19,14 @@ from runtime.common.pages import convert
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5
 _BYTES_A_SECOND: Final = 1 << 20
-"""How many bytes a slow CPU checks and writes in a second. The limit on CPU time is derived from
-this."""
+"""How many bytes of an upload a slow CPU checks and writes in a second. The limit on an import's
+CPU time is derived from this."""
 
 
 def confine(place: Path, directory: Path, max_bytes: int) -> socket.socket:
-    """Confine either process of the import in ``place``, so that it writes only in ``directory``.
-    Returns the socket to its worker, which has been notified."""
+    """Confine the calling process, which is one of the two of the import whose directory is
+    ``place``, so that it can write only in ``directory``. Returns the socket to the gateway worker,
+    on which it has reported that it is confined."""
     upload = place / UPLOADED
     seconds = _SECONDS + upload.stat().st_size // _BYTES_A_SECOND
     return limits.enter(
@@ -41,8 +41,8 @@ def wrap(inner: Path, into: Path) -> None:
 
 
 def main(place: Path, max_bytes: int) -> None:
-    """Write the outer file of the import in ``place``. The process sends one message when it is
-    confined, and an empty one when the file is whole."""
+    """Write the outer file of the import whose directory is ``place``. The process sends one
+    message when it is confined, and an empty one when the file is complete."""
     channel = confine(place, place, max_bytes)
     wrap(place / INNER, place / BUILT)
     send(channel, b"")

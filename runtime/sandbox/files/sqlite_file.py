@@ -1,7 +1,7 @@
 """Opens SQLite files for import and export, and reads their headers.
 
-It uses apsw, as sessions do. Python's own SQLite may be too old to read a schema.
-"""
+Files are opened with apsw, as in sessions, because the SQLite of Python's ``sqlite3`` module may be
+too old to parse a tenant's schema."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ _FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLI
 
 
 class Database(Protocol):
-    """The methods of a connection that are used here. apsw's own type hints name a class that
-    Python 3.11 lacks."""
+    """The methods of ``apsw.Connection`` that imports and exports use. This protocol replaces
+    apsw's own type hints, which name a class that Python 3.11 lacks."""
 
     def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Any: ...
@@ -31,8 +31,8 @@ class Database(Protocol):
 
 
 def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]:
-    """Open the database at a path or a URI, with the functions that tenants have. Raises
-    :class:`apsw.Error`."""
+    """Open the database at a path or a URI, with the extra SQL functions that tenants may use.
+    Raises :class:`apsw.Error`."""
     connection = apsw.Connection(str(file), _FLAGS)
     add_functions(connection)
     return closing(connection)
@@ -55,13 +55,14 @@ def count(database: Database, table: str) -> int:
 
 
 def stored_columns(database: Database, table: str) -> list[str]:
-    """Return the columns of a copy or a dump: the rowid, and all columns that are not generated."""
+    """Return the columns whose values a copy or a dump of a table must carry: all that are not
+    generated, preceded by the rowid if the table has one that no column is an alias of."""
     described: list[tuple[Any, ...]] = database.execute(
         f"PRAGMA table_xinfo({quoted(table)})"
     ).fetchall()
     columns = [name for _n, name, *_rest, hidden in described if not hidden]
     ((*_, has_no_rowid, _strict),) = database.execute(f"PRAGMA main.table_list({quoted(table)})")
-    if not has_no_rowid and not _names_its_rowid(database, table, described):
+    if not has_no_rowid and not _has_rowid_alias(database, table, described):
         taken = {name.lower() for _n, name, *_rest in described}
         columns[:0] = [name for name in ROWIDS if name not in taken][:1]
     return columns
@@ -78,8 +79,9 @@ def generated_columns(database: Database, table: str, kind: int) -> list[str]:
     return [name for (name,) in database.execute(query, [table, kind])]
 
 
-def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[Any, ...]]) -> bool:
-    """Whether a column is the rowid: an INTEGER PRIMARY KEY. Any other primary key has an index."""
+def _has_rowid_alias(database: Database, table: str, described: Iterable[tuple[Any, ...]]) -> bool:
+    """Return whether the table has an INTEGER PRIMARY KEY, which is an alias of its rowid. It is
+    recognized as the only kind of primary key that has no index."""
     return any(key for *_before, key, _hidden in described) and not any(
         origin == "pk"
         for _n, _name, _unique, origin, _partial in database.execute(

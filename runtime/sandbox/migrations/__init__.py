@@ -2,6 +2,7 @@
 
 - ``standing`` decides which migrations a database has, by Torpor's record and by ``tool_tables``.
   ``migrator`` applies the others. Start with these.
-- ``connection`` gives the migrator to the SQL engine.
-- ``rehearsal`` is the program of a scan, and ``folders`` reads what migration tools write.
+- ``connection`` is the subclass of a session's connection that can run the migrator.
+- ``rehearsal`` is the program that tries migrations on databases without changing them.
+- ``folders`` parses the folders of files that migration tools write.
 """

@@ -1,4 +1,5 @@
-"""Adds migrations to the connection of the SQL engine, which only keeps their record."""
+"""Extends a session's :class:`Connection` so that it can apply migrations. The base class only
+reads and replicates the record of those that were applied."""
 
 from __future__ import annotations
 
@@ -17,10 +18,11 @@ from runtime.sandbox.session.errors import Failed, NeedsLock
 
 
 class MigratingConnection(Connection):
-    """A connection that also runs the statement of a :class:`Plan`."""
+    """A connection that can also apply migrations, when it is given a :meth:`Plan.statement`."""
 
     def _migrate(self, statement: Statement) -> int:
-        """Run a :meth:`Plan.statement`, with errors as in :meth:`run`."""
+        """Apply the migrations that a :meth:`Plan.statement` requests, and return how many have
+        run. Raises the same errors as :meth:`run`."""
         if not self.file.writable:
             raise NeedsLock
         if self._db.in_transaction:
@@ -38,7 +40,7 @@ class MigratingConnection(Connection):
 
         def reset() -> None:
             self.rollback()
-            self.adopt(self._state)  # the next migration does not inherit its pragmas
+            self.adopt(self._state)  # Reset the pragmas, so the next migration inherits none.
             self._apply_foreign_keys()
 
         @contextmanager

@@ -1,4 +1,5 @@
-"""Reads the folders of migration tools. A folder is understood wholly, or rejected.
+"""Parses the folder of migrations that a tool such as Prisma, drizzle-kit or goose has written. If
+any file that may be a migration is not understood, the whole folder is rejected.
 
 Each migration also gets the keys by which the tools' own tables identify it
 (:mod:`runtime.sandbox.migrations.tool_tables`).
@@ -42,14 +43,16 @@ _NO_MIGRATIONS: Final = ("*.md", "*.txt", "*.json", "*.toml")
 
 @frozen
 class _Markers:
-    """The lines with which a tool divides a file into an up and a down section."""
+    """The comment lines with which a tool divides a file into an *up* section, which applies the
+    migration, and a *down* section, which undoes it."""
 
     tool: str
     shown: str
+    """The marker of the up section, as error messages quote it."""
     up: re.Pattern[str]
     down: re.Pattern[str]
     separator: re.Pattern[str] | None = None
-    """A line that ends a statement."""
+    """Matches the tool's comment lines that are replaced by a semicolon, if it has any."""
 
 
 def _line(pattern: str) -> re.Pattern[str]:
@@ -82,12 +85,15 @@ _DIRECTIVE: Final = re.compile(
     r"|.*/ drop below",
     re.IGNORECASE,
 )
-"""Comments that would change what a tool runs, if they are left after its sections were read."""
+"""Matches a comment that is a directive to a migration tool. One that remains after the up section
+was extracted is rejected, because Torpor would run other statements than the tool does."""
 _PREFIX: Final = re.compile(r"[+@]\w+ +(?=\w)|[\w-]+ ?: ?(?=\w+\W*$)|[Vv]?\d[\w-]*[ .:]+")
-"""The name of a tool or of a migration, before a marker."""
+"""Matches the name of a tool or of a migration at the start of a comment, which :func:`_is_marker`
+skips before it looks for a word such as "down"."""
 _TWO_WORDS: Final = re.compile(r"\b(roll|tear|back)(?:ing)?[ -]+(back|down|out)\b")
 _IDIOMS: Final = re.compile(r"\b(?:backwards?|reverse|down)[ -](?=compat|lookup|payment|vote)")
-"""Ordinary terms that begin with the word of a marker."""
+"""Matches the first word of phrases such as "backwards compatible" and "down payment", which must
+not be mistaken for the marker of a down section."""
 _FILLERS: Final = frozenset(
     {"migrate", "migration", "schema", "sql", "begin", "start", "running", "the", "of"}
     | {"section", "script", "part", "step", "here", "below"}
@@ -116,7 +122,7 @@ class _Journal(msgspec.Struct):
 
 
 _Files = Mapping[str, str]
-_Read = Iterator[tuple[str, Migration]]
+_PathsAndMigrations = Iterator[tuple[str, Migration]]
 """The migrations in their order, each with the path of its file."""
 
 
@@ -131,26 +137,27 @@ def parse(files: _Files) -> list[Migration]:
     Raises:
         FolderError: The files are in none of these forms, or one of them would be left out.
     """
-    read = [*_by_tool(files)]
-    _check_nothing_is_left_out(files, {path for path, _ in read})
-    if not read:
+    parsed = [*_parse_by_tool(files)]
+    _check_nothing_is_left_out(files, {path for path, _ in parsed})
+    if not parsed:
         raise FolderError("there are no migrations: name the folder that your tool writes")
-    _check_unique(migration.name for _, migration in read)
-    # Wrangler applies the files of other tools too. Alembic's revisions have no files of their own.
+    _check_unique(migration.name for _, migration in parsed)
+    # Wrangler can also apply the files of other tools, so each migration gets Wrangler's key, which
+    # is its file. The exception is Alembic, whose revisions have no files of their own.
     return [
         migration
         if migration.tool == "alembic"
         else replace(migration, keys=migration.keys | {"wrangler": {"file": path}})
-        for path, migration in read
+        for path, migration in parsed
     ]
 
 
 def _check_unique(names: Iterable[str]) -> None:
-    if twice := next((a for a, b in pairwise(sorted(names)) if a == b), None):
-        raise FolderError(f"the migration {twice} occurs twice")
+    if duplicate := next((a for a, b in pairwise(sorted(names)) if a == b), None):
+        raise FolderError(f"the migration {duplicate} occurs twice")
 
 
-def _by_tool(files: _Files) -> _Read:
+def _parse_by_tool(files: _Files) -> _PathsAndMigrations:
     texts = {
         path: files[path]
         for path in sorted(files)
@@ -173,18 +180,20 @@ def _by_tool(files: _Files) -> _Read:
 
 
 def _nested(files: _Files, name: str) -> dict[str, str]:
-    """The texts of the files with this name, by their subfolders in the order of those names."""
+    """Return the text of each file ``SUBFOLDER/name``, keyed by its subfolder, and sorted by that
+    key."""
     parts = sorted(path.partition("/") for path in files)
     return {folder: files[f"{folder}/{name}"] for folder, _, rest in parts if rest == name}
 
 
-def _check_nothing_is_left_out(files: _Files, read: set[str]) -> None:
-    """Raise :class:`FolderError` if a file that was not read may be a migration. That is so if it
-    is an SQL file, or if its path begins with a number."""
-    downs = {re.sub(r"(?<=[./])up\.sql$", "down.sql", path) for path in read}
-    downs |= {f"{path[:-4]}.down.sql" for path in read}
-    downs |= {path.replace("/migration.sql", "/down.sql") for path in read}
-    for path in sorted(files.keys() - read - downs - {"schema.sql"}):  # dbmate's dump
+def _check_nothing_is_left_out(files: _Files, parsed_paths: set[str]) -> None:
+    """Raise :class:`FolderError` if a file that is not among ``parsed_paths`` may be a migration,
+    because it is an SQL file or its path begins with a number. Down migrations are exempt."""
+    downs = {re.sub(r"(?<=[./])up\.sql$", "down.sql", path) for path in parsed_paths}
+    downs |= {f"{path[:-4]}.down.sql" for path in parsed_paths}
+    downs |= {path.replace("/migration.sql", "/down.sql") for path in parsed_paths}
+    # dbmate dumps the schema there.
+    for path in sorted(files.keys() - parsed_paths - downs - {"schema.sql"}):
         if path.lower().endswith(".sql"):
             raise FolderError(f"{path} is not one of the folder's migrations: move it away")
         if _NUMBERED.match(path) and not any(fnmatchcase(path, kind) for kind in _NO_MIGRATIONS):
@@ -224,8 +233,8 @@ def _has_statements(text: str) -> bool:
 
 
 def _check_comments(path: str, text: str) -> None:
-    """Reject a comment that some tool may take for the start of a down section. Both sections would
-    run, and the second would drop what the first has made."""
+    """Reject a comment that some tool may take for the start of a down section. Torpor would run
+    both sections, and the down section would drop what the up section has created."""
     tokens = [*lexer.spans(text)]
     for begin, end in lexer.comments(text):
         comment = text[begin:end].strip("-/*=# \t\r\n")
@@ -238,7 +247,8 @@ def _check_comments(path: str, text: str) -> None:
         begins_statement = lexer.words(text, 1, end)[0] in _FIRST_WORDS
         if n == len(tokens) or not (before == ";" or begins_statement):
             continue
-        # Any wording counts between a statement and one that removes something.
+        # Between a statement and one that removes something, a comment is suspect if it has a word
+        # such as "undo" or "down" anywhere.
         mentions = n > 0 and before == ";" and not _UNDO.union(_DOWN).isdisjoint(_words(comment))
         if _is_marker(comment, is_first=n == 0) or (mentions and _removes(text[end:])):
             raise FolderError(
@@ -252,8 +262,9 @@ def _words(comment: str) -> list[str]:
 
 
 def _is_marker(comment: str, *, is_first: bool) -> bool:
-    """Whether a comment begins with a word for a down section. A file may well begin with a
-    sentence such as "Undo the last change" or "To undo this, drop the table"."""
+    """Return whether a comment begins with a word that marks a down section, such as "down" or
+    "rollback". The rule is more lenient if the comment ``is_first`` in its file, because a file may
+    well begin with a sentence such as "Undo the last change" or "To undo this, drop the table"."""
     prefix = _PREFIX.match(comment)
     skipped = _FILLERS if is_first else _FILLERS | _LEAD_INS
     for rest in (comment, comment[prefix.end() if prefix else 0 :]):
@@ -264,7 +275,8 @@ def _is_marker(comment: str, *, is_first: bool) -> bool:
 
 
 def _removes(text: str) -> bool:
-    """Whether the first statement that changes anything drops or deletes something."""
+    """Return whether the first statement of ``text`` that changes the schema or rows is a DROP, a
+    DELETE or an ALTER TABLE … DROP."""
     for sql, verb in lexer.split(text, sys.maxsize - 1):
         if verb in _FIRST_WORDS:
             return verb in ("drop", "delete") or (verb == "alter" and "drop" in lexer.words(sql, 6))
@@ -283,8 +295,9 @@ def _up_sections(path: str, text: str, markers: _Markers) -> str:
 
 
 def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
-    """Return the key ``hash`` for the text as it is, and the key ``hashes`` for both kinds of line
-    endings."""
+    """Return the hashes by which a tool's table may identify a file: ``hash`` is that of the text
+    as it is, and ``hashes`` is a JSON array that also has those of the text with Unix and with
+    Windows line endings."""
     unix = text.replace("\r\n", "\n")
     variants = dict.fromkeys((text, unix, unix.replace("\n", "\r\n")))
     hashes = [hashlib.new(algorithm, variant.encode()).hexdigest() for variant in variants]
@@ -294,7 +307,7 @@ def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
 # The tools.
 
 
-def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
+def _drizzle(listing: str, texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``drizzle-orm/migrator.js`` 0.x does, in the journal's order."""
     try:
         journal = msgspec.json.decode(listing, type=_Journal)
@@ -315,7 +328,7 @@ def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
     return _of_drizzle(entries, unit=1)
 
 
-def _drizzle_1(texts: dict[str, str]) -> _Read:
+def _drizzle_1(texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``drizzle-orm/migrator.js`` 1 does, from folders in the order of their
     names, which begin with a time. A database that 0.x has migrated records no names, and its times
     have milliseconds."""
@@ -334,19 +347,19 @@ def _drizzle_1(texts: dict[str, str]) -> _Read:
         yield path, replace(migration, tool="drizzle 1", keys=keys)
 
 
-def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _Read:
+def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _PathsAndMigrations:
     """Yield Drizzle's migrations with their keys. Each entry has a name, a path, a text, and a time
     in milliseconds whose precision is ``unit``."""
     hashes = [_hashes(text) for _, _, text, _ in entries]
     for n, (name, path, text, time) in enumerate(entries):
         twins: list[str] = []
         for other, (_, other_path, _, other_time) in enumerate(entries):
-            same = (other_time == time) + (hashes[other]["hash"] == hashes[n]["hash"])
-            if other != n and same == 2:
+            shared_keys = (other_time == time) + (hashes[other]["hash"] == hashes[n]["hash"])
+            if other != n and shared_keys == 2:
                 raise FolderError(
                     f"{path} and {other_path} have the same time and text: change one"
                 )
-            if other != n and same:
+            if other != n and shared_keys:
                 twins += [f"{other_time // unit} {h}" for h in json.loads(hashes[other]["hashes"])]
         keys = hashes[n] | {"time": str(time), "unit": str(unit), "twins": json.dumps(twins)}
         # A breakpoint ends a statement, also one without a semicolon.
@@ -354,7 +367,7 @@ def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _Read:
         yield path, replace(migration, tool="drizzle", keys={"drizzle": keys})
 
 
-def _prisma(texts: dict[str, str]) -> _Read:
+def _prisma(texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``prisma migrate deploy`` does, from folders in the order of their
     names."""
     for folder, text in texts.items():
@@ -364,7 +377,7 @@ def _prisma(texts: dict[str, str]) -> _Read:
         yield path, replace(_migration(folder, path, text), tool="prisma", keys={"prisma": keys})
 
 
-def _diesel(texts: dict[str, str]) -> _Read:
+def _diesel(texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``diesel migration run`` does. A version is the part of a folder's name
     before ``_``, without dashes."""
     versions = [(folder.partition("_")[0].replace("-", ""), folder) for folder in texts]
@@ -374,7 +387,7 @@ def _diesel(texts: dict[str, str]) -> _Read:
         yield path, replace(_migration(folder, path, texts[folder]), tool="diesel", keys=keys)
 
 
-def _alembic(texts: dict[str, str]) -> _Read:
+def _alembic(texts: dict[str, str]) -> _PathsAndMigrations:
     """Yield one migration for each revision, without the statements that keep Alembic's table."""
     (path, whole), *others = texts.items()
     if others:
@@ -394,8 +407,10 @@ def _alembic(texts: dict[str, str]) -> _Read:
                 raise FolderError(f"{path} lacks the revision {parent}: generate it from the base")
             later[parent] |= later[revision]
     for _, revision, text in steps:
-        own = _migration(revision, path, text).statements
-        kept = [sql for sql in own if not (m := _ALEMBIC_VERSION.match(sql)) or m[1] != table]
+        statements = _migration(revision, path, text).statements
+        kept = [
+            sql for sql in statements if not (m := _ALEMBIC_VERSION.match(sql)) or m[1] != table
+        ]
         keys = {
             "table": lexer.unquoted(table),
             "definition": definition,
@@ -407,11 +422,11 @@ def _alembic(texts: dict[str, str]) -> _Read:
         yield path, replace(migration, tool="alembic", keys={"alembic": keys})
 
 
-def _with_sections(texts: dict[str, str], markers: _Markers) -> _Read:
+def _with_sections(texts: dict[str, str], markers: _Markers) -> _PathsAndMigrations:
     """Read files that have up and down sections. Dbmate orders files by their names, and its
     versions are texts. The others use numbers."""
     by_name = markers.tool == "dbmate"
-    digits = {path: found[0] for path in texts if (found := re.match(r"\d{1,200}", path))}
+    digits = {path: match[0] for path in texts if (match := re.match(r"\d{1,200}", path))}
     ordered = _in_order(
         [(text if by_name else str(int(text)), path) for path, text in digits.items()]
     )
@@ -423,25 +438,27 @@ def _with_sections(texts: dict[str, str], markers: _Markers) -> _Read:
 
 
 def _in_order(versions: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Sort pairs of a version and a path."""
+    """Sort pairs of a version and a path. Raises :class:`FolderError` if two have the same
+    version."""
     for (version, path), (next_version, next_path) in pairwise(sorted(versions)):
         if version == next_version:
             raise FolderError(f"{path} and {next_path} have the same version: rename one")
     return sorted(versions)
 
 
-def _numbered(texts: dict[str, str]) -> _Read:
-    """Files in the order of their numbers, so that 10 follows 9.
+def _numbered(texts: dict[str, str]) -> _PathsAndMigrations:
+    """Read files whose names begin with a number, in numeric order, so that 10 follows 9.
 
     The folders of sqlx, golang-migrate and Wrangler look like this too, and only Wrangler marks its
     files. So a migration gets the keys of each tool that would accept its name."""
     is_wrangler = any(text.startswith(_WRANGLER_HEADER) for text in texts.values())
     numbers: list[tuple[tuple[int, ...], str]] = []
     for path in texts:
-        if (found := _NUMBERED.match(path[:200])) is None:
+        if (match := _NUMBERED.match(path[:200])) is None:
             raise FolderError(f"{path} has no number: begin its name with one, or move it away")
-        numbers.append((tuple(map(int, re.findall(r"\d+", found[1]))), path))
-    # Wrangler knows a file by its whole name, so two branches may well use the same number.
+        numbers.append((tuple(map(int, re.findall(r"\d+", match[1]))), path))
+    # Wrangler identifies a file by its whole name, so the files of two Git branches may well use
+    # the same number.
     for (number, path), (next_number, next_path) in pairwise(sorted(numbers)):
         if number == next_number and not is_wrangler:
             raise FolderError(f"{path} and {next_path} have the same number: rename one")

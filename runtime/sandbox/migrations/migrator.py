@@ -2,7 +2,8 @@
 
 It follows steps 1, 2, 10 and 11 of https://sqlite.org/lang_altertable.html#otheralter: foreign keys
 are off, so that dropping a rebuilt table deletes no child rows, and are checked before the commit.
-The migration's record is part of the same change set, so a repeat finds it.
+The entry that records the migration is replicated in the same change set, so a repeated request
+finds it and does nothing.
 
 See ``specs/design/migrations.md#applying-a-migration``.
 """
@@ -30,9 +31,10 @@ from runtime.sandbox.session.errors import Aborted, Failed, failed
 from runtime.sandbox.session.migration_record import MigrationRecord
 from runtime.sandbox.session.orphans import Orphans, abbreviated, key_expression
 
-_COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
-"""How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""
-_BY_ROW: Final = tuple(
+_REBUILD_COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
+"""Matches the start of the INSERT with which drizzle-kit, Prisma and Alembic copy the rows of a
+table that they rebuild."""
+_ROW_CONSTRAINT_CODES: Final = tuple(
     f"SQLITE_CONSTRAINT_{kind}" for kind in ("NOTNULL", "CHECK", "UNIQUE", "PRIMARYKEY")
 )
 _NOTE: Final = "_torpor_note"
@@ -45,8 +47,8 @@ class Migrator:
     Args:
         db: A connection outside a transaction. To migrate, it needs the write lock.
         record: The connection's record of migrations.
-        changed: What the connection's last statement has changed.
-        run: Runs a statement as a client's, with optional arguments.
+        changed: Tracks the tables that the connection's last statement has changed.
+        run: Runs a statement, with optional arguments, under the rules for a client's statements.
         reset: Rolls back, and resets the connection's pragmas.
         on_empty: Gives the migrator of a new database that is discarded afterwards.
     """
@@ -67,32 +69,37 @@ class Migrator:
         self._reset = reset
         self._on_empty = on_empty
         self.schemas: dict[tuple[str, ...], Schema] = {}
-        """The results of :meth:`expected`. Migrators of one plan may share this."""
+        """A cache of the results of :meth:`expected`, keyed by the names of the migrations.
+        Migrators that apply the same plan may share it."""
 
     def standing(self, plan: Plan, database: str) -> Standing:
-        with _named(""):
+        with _errors_prefixed(""):
             record = self._record.read()
             expected = partial(self.expected, plan)
             return standing_of(self._db, record, plan, database, expected)
 
     def schema(self, plan: Plan) -> Schema:
-        with _named(""):
+        with _errors_prefixed(""):
             return schema_of(self._db, plan)
 
     def expected(self, plan: Plan, names: Sequence[str]) -> Schema:
-        """The schema that these migrations of a plan give in this order, on an empty database."""
+        """Return the schema that an empty database has after the plan's migrations with these
+        ``names`` have run in this order."""
         if names and tuple(names) not in self.schemas:
             by_name = {migration.name: migration for migration in plan.migrations}
-            old = set(plan.through(plan.baseline))
+            in_baseline = set(plan.through(plan.baseline))
             part = Plan(numbered(by_name[name] for name in names))
-            part = replace(part, baseline=next((n for n in reversed(names) if n in old), ""))
+            part = replace(
+                part, baseline=next((n for n in reversed(names) if n in in_baseline), "")
+            )
             with self._on_empty() as migrator:
                 migrator.apply(part, part.last, "")
                 self.schemas[tuple(names)] = migrator.schema(part)
         return self.schemas[tuple(names)] if names else {}
 
     def apply(self, plan: Plan, number: int, database: str) -> int:
-        """See :meth:`Plan.statement`. Returns how many migrations have run."""
+        """Apply the migrations of ``plan`` up to ``number`` that ``database`` (``APP/NAME``) lacks,
+        each in its own transaction. Returns how many have run."""
         standing = self.standing(plan, database)
         if standing.error:
             raise Failed("sql-refused", standing.error)
@@ -101,23 +108,26 @@ class Migrator:
         wanted = [migration for migration in plan.migrations if migration.number <= number]
         if standing.has or standing.replaced:
             self._adopt(plan, wanted, standing)
-        has = set(standing.has)
-        old = plan.through(plan.baseline)
-        pending = [migration for migration in wanted if migration.name not in has]
+        applied = set(standing.has)
+        in_baseline = plan.through(plan.baseline)
+        pending = [migration for migration in wanted if migration.name not in applied]
         is_new = not self.schema(plan)
         for migration in pending:
-            with _named(f"migration {migration.name}: "), self._transaction():
+            with _errors_prefixed(f"migration {migration.name}: "), self._transaction():
                 tool_tables.create(self._run, plan)
-                # Only a DROP loses a column, and a new database has none that somebody has added.
+                # Check for lost columns only if that can happen: it takes a DROP, and a new
+                # database has no columns that somebody has added by hand.
                 drops = not is_new and "drop" in map(lexer.verb, migration.statements)
                 before = self.schema(plan) if drops else {}
-                self._migrate(migration, is_old=migration.name in old)
+                self._migrate(migration, is_in_baseline=migration.name in in_baseline)
                 if drops:
-                    self._check_columns(plan, [name for name in plan.names if name in has], before)
+                    self._check_columns(
+                        plan, [name for name in plan.names if name in applied], before
+                    )
                 for table in tool_tables.find(self._db, plan):
                     table.add(self._run, migration)
             self._record.write(plan, {migration.name: "torpor"})
-            has.add(migration.name)
+            applied.add(migration.name)
         return len(pending)
 
     @contextmanager
@@ -134,46 +144,51 @@ class Migrator:
         rows = self._db.execute(sql, args).fetchall()
         return rows[0][0] if rows else None
 
-    # Exactly once.
+    # Recording the migrations that a database already has, so that none runs twice.
 
     def _adopt(self, plan: Plan, wanted: list[Migration], standing: Standing) -> None:
-        """Make Torpor's record and the tools' tables list what the database has."""
-        with _named(""), self._transaction():
+        """Add the migrations that the database already has, according to ``standing``, to Torpor's
+        record and to the tables of the migration tools."""
+        with _errors_prefixed(""), self._transaction():
             tool_tables.create(self._run, plan)
             for table in tool_tables.find(self._db, plan):
-                if standing.replaced:  # a later migration may get the version of a replaced one
+                # Remove the rows of squashed migrations, since a later one may reuse a version.
+                if standing.replaced:
                     table.clear(self._run)
                 for migration in plan.migrations:
                     if migration.name in standing.has:
                         table.add(self._run, migration)
-        # A baseline counts only once, so all of it is recorded now. What a tool has applied waits
-        # for its own statement, which is the one that an undo looks for.
+        # A baseline is ignored once the first migration is recorded, so all of its migrations are
+        # recorded now. A migration that a tool has applied is recorded only when a statement
+        # requests it, because an undo searches the history for that statement.
         due = {migration.name for migration in wanted}
         added = {name: by for name, by in standing.has.items() if by == "baseline" or name in due}
         self._record.write(plan, added)
 
     # Statements.
 
-    def _migrate(self, migration: Migration, *, is_old: bool) -> None:
+    def _migrate(self, migration: Migration, *, is_in_baseline: bool) -> None:
         orphans = Orphans(self._db)
-        keys: bool | None = None  # as the migration has set them
-        neglected: set[str] = set()  # tables whose rows a foreign key would have changed
+        # The migration's PRAGMA foreign_keys, or None if it has not set that.
+        keys_setting: bool | None = None
+        # These are the tables whose rows an ON DELETE or ON UPDATE action would have changed.
+        missed_tables: set[str] = set()
         for n, sql in enumerate(migration.statements, 1):
             verb = lexer.verb(sql)
             if verb == "pragma" and (pragma := lexer.pragma(sql))[0] == "foreign_keys":
-                keys = pragmas.is_on(pragma[1] or "")
+                keys_setting = pragmas.is_on(pragma[1] or "")
                 continue
-            with self._explained(n, sql), self._stand_ins(sql if is_old else ""):
-                undecided = keys is None and verb in lexer.DML
+            with self._explained(n, sql), self._stub_functions(sql if is_in_baseline else ""):
+                undecided = keys_setting is None and verb in lexer.DML
                 with_keys = self._changed_with_keys(sql) if undecided else set[str]()
-                self._enforce_keys(bool(keys) and verb in lexer.DML)
+                self._enforce_keys(bool(keys_setting) and verb in lexer.DML)
                 self._run(sql)
-            neglected |= with_keys - self._changed.tables
-            if verb in ("delete", "update"):  # the migration looks after those rows itself
-                neglected -= self._changed.tables
+            missed_tables |= with_keys - self._changed.tables
+            if verb in ("delete", "update"):  # The migration changes those tables itself.
+                missed_tables -= self._changed.tables
         self._enforce_keys(False)
         orphans.check("ON DELETE and ON UPDATE act only after PRAGMA foreign_keys = ON")
-        for table in sorted(neglected):
+        for table in sorted(missed_tables):
             if self._value("SELECT 1 FROM main.sqlite_schema WHERE name = ?", table):
                 raise Failed(
                     "sql-refused",
@@ -184,15 +199,18 @@ class Migrator:
 
     @contextmanager
     def _explained(self, n: int, sql: str) -> Generator[None]:
-        """Add the statement and the row to an error."""
-        # SQLite reads an unknown "column" as a string, and would fill the new table with its name.
+        """Add the number and the text of a statement to the error that it raises, and the offending
+        row if it has violated a constraint."""
+        # SQLite reads a double-quoted name of a column that does not exist as a string. When a
+        # rebuild copies rows, that would fill the new table with the name, so it is switched off
+        # for that statement.
         strings = self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, -1)
-        self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings and not _COPY.match(sql)))
+        self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings and not _REBUILD_COPY.match(sql)))
         try:
             yield
         except Failed as error:
             detail = str(error)
-            if error.failure.code in _BY_ROW and self._db.in_transaction:
+            if error.failure.code in _ROW_CONSTRAINT_CODES and self._db.in_transaction:
                 # If the row cannot be found, the error names only the constraint.
                 with suppress(apsw.Error, ValueError, IndexError):
                     creates = lexer.verb(sql) == "create"
@@ -203,11 +221,13 @@ class Migrator:
             self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
 
     @contextmanager
-    def _stand_ins(self, sql: str) -> Generator[None]:
-        """Define the application's functions that an old migration calls, so that it compiles.
+    def _stub_functions(self, sql: str) -> Generator[None]:
+        """Temporarily define a stub for each unknown function that ``sql`` calls, so that a
+        migration of the baseline compiles although it uses functions of the application.
 
-        A new database has to run it, but usually has no row to call them for. If it has, the
-        statement fails. A definition gets no stand-in, since it would need the function later."""
+        A new database has to run such a migration, but usually has no row for which the function is
+        called. If it has one, the stub fails the statement. Statements that define the schema get
+        no stubs, since the schema would need the function later."""
         names: list[str] = []
 
         def define(name: str) -> None:
@@ -234,7 +254,8 @@ class Migrator:
                 self._db.create_scalar_function(name, None)
 
     def _opcodes(self, sql: str) -> list[str]:
-        """Compile a statement without running it. Raises apsw.Error."""
+        """Return the names of the opcodes to which SQLite compiles a statement, without running it.
+        Raises apsw.Error."""
         return [row[1] for row in self._db.execute(f"EXPLAIN {sql}", can_cache=False)]
 
     def _check_columns(self, plan: Plan, applied: list[str], before: Schema) -> None:
@@ -266,8 +287,9 @@ class Migrator:
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(on))
 
     def _changed_with_keys(self, sql: str) -> set[str]:
-        """The tables that a statement would change with foreign keys on, if it can fire an ON
-        DELETE or ON UPDATE action. It is tried and rolled back.
+        """Return the tables that a statement would change with foreign keys on, by running it and
+        rolling it back. The set is empty if the statement cannot fire an ON DELETE or ON UPDATE
+        action.
 
         Without the actions, the children of a deleted row would belong to the next row that gets
         its id. No row lacks a parent then, so the check at the end would not notice."""
@@ -277,7 +299,7 @@ class Migrator:
             self._enforce_keys(True)
             if self._opcodes(sql).count("Program") == triggers:
                 return set()
-        except apsw.Error:  # running it gives the error, unless only foreign keys cause it
+        except apsw.Error:  # The real run reports the error, unless only foreign keys cause it.
             return set()
         last_id = self._db.last_insert_rowid()
         self._run(f"SAVEPOINT {_NOTE}")
@@ -292,10 +314,12 @@ class Migrator:
         self._db.set_last_insert_rowid(last_id)
         return tables
 
-    # Naming the row.
+    # Finding the row that has violated a constraint, for the error message.
 
     def _failing_row(self, sql: str) -> str:
-        """Run an INSERT or UPDATE again, with a trigger that notes each row before its checks."""
+        """Return a phrase for an error message that names the row at which an INSERT or UPDATE
+        violates a constraint, or an empty string. The statement runs again, with a trigger that
+        notes the key of each row before its constraints are checked."""
         verb = lexer.verb(sql)
         words = [*lexer.tokens(sql)]
         lowered = [*map(str.lower, words)]
@@ -321,7 +345,8 @@ class Migrator:
         return ""
 
     def _duplicates(self, sql: str) -> str:
-        """Return text that names two rows that keep a CREATE UNIQUE INDEX from succeeding."""
+        """Return a phrase for an error message that names two rows whose equal values make a CREATE
+        UNIQUE INDEX fail."""
         spans = [*lexer.spans(sql)]
         words = [sql[slice(*span)].lower() for span in spans]
         at = words.index("(")
@@ -345,8 +370,9 @@ class Migrator:
 
 
 @contextmanager
-def _named(prefix: str) -> Generator[None]:
-    """Raise all errors as :class:`Failed`, with this before their text."""
+def _errors_prefixed(prefix: str) -> Generator[None]:
+    """Convert SQLite's errors to :class:`Failed`, and put ``prefix`` before the message of each
+    :class:`Failed`."""
     try:
         try:
             yield

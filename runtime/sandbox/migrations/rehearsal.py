@@ -28,12 +28,14 @@ from runtime.sandbox.migrations.migrator import Migrator
 from runtime.sandbox.migrations.standing import Schema, differences
 from runtime.sandbox.session.errors import Failed
 
-_DRIFTS: Final = 5
-"""The most differences that are listed for one database."""
+_MAX_DIFFERENCES: Final = 5
+"""The maximum number of differences from the expected schema that a finding lists for one
+database."""
 
 
 class Rehearsal:
-    """One task, for any number of databases."""
+    """Runs one :class:`Task` on one database after another, and caches the expected schemas between
+    them."""
 
     def __init__(self, task: Task, bounds: Limits) -> None:
         self._task = task
@@ -73,7 +75,8 @@ class Rehearsal:
             raise Failed("sql-refused", standing.error)
         if not self._task.runs:
             return
-        # An error here is reported by the finding about a new database.
+        # If the migrations fail on an empty database, the task's run on a new database reports
+        # that, so it is ignored here.
         with suppress(Failed):
             expected = migrator.expected(
                 plan, [name for name in plan.names if name in standing.has]
@@ -82,20 +85,22 @@ class Rehearsal:
                 text[: sandbox.CHARACTERS]
                 for _, text in differences(expected, migrator.schema(plan))
             ]
-            finding.drift = drift[:_DRIFTS]
-            if len(drift) > _DRIFTS:
-                finding.drift.append(f"and {len(drift) - _DRIFTS} more")
+            finding.drift = drift[:_MAX_DIFFERENCES]
+            if len(drift) > _MAX_DIFFERENCES:
+                finding.drift.append(f"and {len(drift) - _MAX_DIFFERENCES} more")
         migrator.apply(plan, plan.last, database)
 
     def _rehearse_new(self, migrator: Migrator) -> None:
-        """Run the plan on a new database, and compare the result with that of the folder's order. A
-        merged migration runs after those that were pushed before it. If one of them rebuilds a
-        table that another has changed, the result depends on their order."""
+        """Run the migrations on a new database in the plan's order and in the folder's order, and
+        raise :class:`Failed` if one schema has objects or columns that the other lacks. The orders
+        differ if a merged branch adds a migration that sorts before ones that were already pushed.
+        If one of them rebuilds a table that another has changed, the result depends on their
+        order."""
         plan = self._task.plan
         folder_order = self._task.folder_order
-        found = migrator.expected(plan, plan.names)
-        for kind, text in differences(migrator.expected(plan, folder_order or plan.names), found):
-            if kind != "changed":  # such as by the order of columns
+        schema = migrator.expected(plan, plan.names)
+        for kind, text in differences(migrator.expected(plan, folder_order or plan.names), schema):
+            if kind != "changed":  # Definitions may differ, for example in the order of columns.
                 raise Failed(
                     "sql-refused",
                     "a migration sorts before one that was pushed, and has to run after it. But "
@@ -118,14 +123,14 @@ def main(bounds: Limits) -> None:
     channel = sandbox.start(bounds)
     rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
     while (message := receive(channel)) is not None:
-        given = msgspec.msgpack.decode(message, type=Folder | Task | str)
-        if isinstance(given, Folder):
-            send(channel, parse(given))
-        elif isinstance(given, Task):
-            rehearsal = Rehearsal(given, bounds)
+        decoded = msgspec.msgpack.decode(message, type=Folder | Task | str)
+        if isinstance(decoded, Folder):
+            send(channel, parse(decoded))
+        elif isinstance(decoded, Task):
+            rehearsal = Rehearsal(decoded, bounds)
             send(channel, encode(rehearsal.run("", [])))
         else:
-            send(channel, encode(rehearsal.run(given, sandbox.receive_files(channel))))
+            send(channel, encode(rehearsal.run(decoded, sandbox.receive_files(channel))))
 
 
 if __name__ == "__main__":

@@ -1,8 +1,10 @@
 """Decides which migrations a database has, or that this is not known.
 
 Every application of a migration begins here, and so do a rehearsal and ``migrate status``. So they
-agree, and no way into a set (a push, an import, a fork, a restore, an undrop) needs a rule of its
-own. The evidence is, in this order: Torpor's record, the tables of migration tools, and a baseline.
+all agree, and it does not matter how a database has come under a migration set: by a push, an
+import, a fork, a restore or an undrop. The evidence is, in this order: Torpor's record, the tables
+of migration tools, and a *baseline*, which is the operator's statement of the last migration that a
+database has.
 
 See ``specs/design/migrations.md#which-migrations-a-database-has``.
 """
@@ -28,8 +30,8 @@ _DEFINITIONS: Final = (
 
 @frozen
 class Definition:
-    """What is compared of a table, index, view or trigger. Case, quotes, space and comments are
-    not."""
+    """The definition of a table, index, view or trigger, normalized so that two can be compared
+    regardless of letter case, quotes, white space and comments."""
 
     words: tuple[str, ...]
     columns: frozenset[str]
@@ -40,11 +42,12 @@ Schema = dict[str, Definition]
 Record = dict[str, AppliedMigration]
 """Torpor's record of a database's migrations, by their names."""
 Expected = Callable[[Sequence[str]], Schema]
-"""The schema that the migrations with these names give on an empty database."""
+"""A function that returns the schema which an empty database has after the named migrations."""
 
 
 def schema_of(db: Any, plan: Plan) -> Schema:
-    """The definitions of a database, without the bookkeeping of SQLite and the tools."""
+    """Return the definitions of a database, without SQLite's own tables and those in which
+    migration tools list what they have applied."""
     schema: Schema = {}
     bookkeeping = tool_tables.names(plan)
     for kind, name, table, sql, root in db.execute(_DEFINITIONS).fetchall():
@@ -52,12 +55,13 @@ def schema_of(db: Any, plan: Plan) -> Schema:
             info = f"PRAGMA main.table_xinfo({lexer.quoted(name)})"
             columns: list[Any] = db.execute(info).fetchall() if kind == "table" and root else []
             schema[f"{kind} {name.lower()}"] = Definition(
-                tuple(map(_word, lexer.tokens(sql))), frozenset(row[1].lower() for row in columns)
+                tuple(map(_normalized_token, lexer.tokens(sql))),
+                frozenset(row[1].lower() for row in columns),
             )
     return schema
 
 
-def _word(token: str) -> str:
+def _normalized_token(token: str) -> str:
     return token if token[0] == "'" else lexer.unquoted(token).lower()
 
 
@@ -66,41 +70,44 @@ class Difference(NamedTuple):
 
     kind: Literal["missing", "extra", "changed"]
     text: str
-    """A predicate for a message, such as ``lacks the table users``."""
+    """The difference in words that can follow "the database", such as ``lacks the table users``."""
 
 
-def differences(expected: Schema, found: Schema) -> Iterator[Difference]:
-    for key in sorted(expected.keys() | found.keys()):
-        if key not in found:
+def differences(expected: Schema, actual: Schema) -> Iterator[Difference]:
+    for key in sorted(expected.keys() | actual.keys()):
+        if key not in actual:
             yield Difference("missing", f"lacks the {key}")
         elif key not in expected:
             yield Difference("extra", f"has an extra {key}")
-        elif (wanted := expected[key].columns) != (columns := found[key].columns):
+        elif (wanted := expected[key].columns) != (columns := actual[key].columns):
             for column in sorted(wanted - columns):
                 yield Difference("missing", f"lacks the column {column} in the {key}")
             for column in sorted(columns - wanted):
                 yield Difference("extra", f"has an extra column {column} in the {key}")
-        elif expected[key] != found[key]:
+        elif expected[key] != actual[key]:
             yield Difference("changed", f"defines the {key} differently")
 
 
 @define
 class Standing:
-    """Where a database stands in a plan."""
+    """Which migrations of a plan a database has, and whether the others may be applied to it."""
 
     has: dict[str, str] = field(factory=dict[str, str])
-    """By name, the evidence for each of its migrations: ``record``, ``tool`` or ``baseline``."""
+    """Maps the name of each migration that the database has to the evidence for that: ``record``
+    (Torpor's own), ``tool`` (a migration tool's table) or ``baseline``."""
     recorded: int = 0
-    """The number of its schema by Torpor's record alone."""
+    """The number of the database's schema according to Torpor's record alone, or 0."""
     unknown: list[AppliedMigration] = field(factory=list[AppliedMigration])
-    """The migrations in its record that the plan lacks, in their order."""
+    """The migrations in the database's record that the plan lacks, ordered by number."""
     replaced: bool = False
-    """Its record, and so its tool's table, is about older migrations that a baseline replaces."""
+    """Whether the database's record or its migration tool's table lists older migrations that the
+    plan has replaced with a baseline or a squash."""
     error: str = ""
-    """Why no migration may run on it, and what to do."""
+    """Why no migration may run on the database, and what to do. It is empty if they may run."""
 
     def number(self, plan: Plan) -> int:
-        """The number of the newest schema of which it has all migrations."""
+        """Return the number of the last migration up to which the database has all of the plan's
+        migrations, or 0 if it lacks the first."""
         number = 0
         for migration in plan.migrations:
             if migration.name not in self.has:
@@ -110,10 +117,10 @@ class Standing:
 
 
 def standing_of(db: Any, record: Record, plan: Plan, database: str, expected: Expected) -> Standing:
-    """Read where ``database`` (``APP/NAME``) stands. This changes nothing. Raises apsw.Error, and
-    whatever ``expected`` raises."""
+    """Determine which migrations of ``plan`` the ``database`` (``APP/NAME``) has, without changing
+    it. Raises apsw.Error, and whatever ``expected`` raises."""
     standing = _by_evidence(db, record, plan, database, expected)
-    standing.error = standing.error or _doubt(db, plan, standing)
+    standing.error = standing.error or _repetition_error(db, plan, standing)
     return standing
 
 
@@ -133,18 +140,18 @@ def _by_evidence(
         return standing
 
     first = plan.migrations[0].name
-    own = plan.baselines.get(database.partition("/")[2], "")
+    own_baseline = plan.baselines.get(database.partition("/")[2], "")
     advice = (
         f"name the last migration that it has with `torpor migrate baseline {database} MIGRATION`"
     )
-    baseline = own or plan.baseline
+    baseline = own_baseline or plan.baseline
     unknown = standing.unknown
     if unknown and plan.squash and plan.squash.digest in digests:
         replaced = range(1, digests[plan.squash.digest] + 1)
         unknown = [entry for entry in unknown if entry.number not in replaced]
         baseline = plan.squash.through
         standing.replaced = True
-    elif unknown and own and first not in standing.has:
+    elif unknown and own_baseline and first not in standing.has:
         unknown = []
         standing.replaced = True
     if unknown:
@@ -163,15 +170,16 @@ def _by_evidence(
         else:
             standing.error += f"after a squash, push with --baseline; otherwise {advice}"
     elif first not in standing.has and not standing.replaced and _may_predate_squash(db, plan):
-        baseline = own
+        baseline = own_baseline
         standing.replaced = True
     elif not standing.replaced:
         standing.error = _read_tools(db, plan, standing.has)
     if standing.error or (first in standing.has and not standing.replaced):
         return standing
 
-    # The database has no record of the first migration. It is new, or somebody has to say what it
-    # has: running `DROP TABLE IF EXISTS` or a conversion of values again would destroy its rows.
+    # The database has no record of the first migration. Unless it is new, a baseline has to say
+    # which migrations it has, because running `DROP TABLE IF EXISTS` or a conversion of values
+    # again would destroy its rows.
     schema = schema_of(db, plan)
     if not schema and not (standing.replaced and baseline):
         return standing
@@ -191,10 +199,11 @@ def _by_evidence(
             standing.error = f"it is behind the baseline {baseline}, since it {difference.text}"
             standing.error += "" if standing.replaced else f": {advice}"
             return standing
-    # The set's baseline was not given with this database in mind, so its schema may overrule it.
-    if names and not (own or standing.has or standing.replaced):
-        later = _parts(expected(plan.names)) - _parts(expected(names))
-        if ahead := later & _parts(schema):
+    # The baseline of the whole set was not chosen for this database in particular. So it is
+    # rejected if the schema shows that the database has later migrations too.
+    if names and not (own_baseline or standing.has or standing.replaced):
+        later = _objects_and_columns(expected(plan.names)) - _objects_and_columns(expected(names))
+        if ahead := later & _objects_and_columns(schema):
             standing.error = (
                 f"it is ahead of the baseline {baseline}, since it has the {min(ahead)}: {advice}"
             )
@@ -205,12 +214,12 @@ def _by_evidence(
     return standing
 
 
-def _parts(schema: Schema) -> set[str]:
+def _objects_and_columns(schema: Schema) -> set[str]:
     columns = (f"column {name} in the {key}" for key in schema for name in schema[key].columns)
     return {*schema, *columns}
 
 
-def _doubt(db: Any, plan: Plan, standing: Standing) -> str:
+def _repetition_error(db: Any, plan: Plan, standing: Standing) -> str:
     """Return an error message if the database may already have a pending migration under another
     name, or else an empty string."""
     pending = [migration for migration in plan.migrations if migration.name not in standing.has]
@@ -253,7 +262,8 @@ def _may_predate_squash(db: Any, plan: Plan) -> bool:
 
 
 def _read_tools(db: Any, plan: Plan, has: dict[str, str]) -> str:
-    """Add to ``has`` what the tools' tables list. Returns why they cannot be trusted, if so."""
+    """Add to ``has`` the migrations that the migration tools' tables list. Returns an error message
+    if those tables cannot be trusted, or else an empty string."""
     for table in tool_tables.find(db, plan):
         if damage := table.damage(plan):
             return damage

@@ -21,28 +21,35 @@ from runtime.common.sql.plans import Migration, Plan
 
 @frozen
 class _Format:
-    """``{table}`` in a statement stands for the table's name."""
+    """How one migration tool lists its applied migrations in a table, as SQL that reads and writes
+    that table. ``{table}`` in the SQL stands for the table's name."""
 
     tool: str
     table: str
     column: str
-    """A column that tells this table from another one of the same name."""
+    """A column by which this tool's table can be distinguished from another tool's table of the
+    same name."""
     applied: str
     """A query for one value. The value is 1 if the tool has applied the migration, or a text that
     explains why that is unknown."""
     record: tuple[str, ...]
-    """Statements that note the migration."""
+    """The statements that record a migration as applied in the tool's table."""
     create: str = ""
-    """The table's definition. Empty if the files of a folder never show that it is this tool's."""
+    """The column list for creating the table. It is empty if Torpor never creates the table, since
+    a folder's files do not identify this tool, or if the migration's keys have the list, as with
+    Alembic."""
     damage: str = ""
-    """A query for the reason why the tool itself would stop, if there is one."""
+    """A query for an error message if the tool itself would refuse to migrate the database, for
+    example after a half-finished migration. It is empty if the tool has no such state."""
     unknown: str = ""
-    """A query for an applied migration that the folder lacks, unless ``damage`` covers that. In
-    both, ``:known`` is a JSON array with the keys of all migrations."""
+    """A query for a migration that the table lists and the folder lacks. It is empty if ``damage``
+    already finds those. In both queries, ``:known`` is a JSON array with the keys of all migrations
+    of the folder."""
 
 
 def _known(key: str) -> str:
-    """A subquery for this key of all migrations."""
+    """Return a subquery that selects the value of ``key``, such as ``version``, of each migration
+    in the JSON array ``:known``."""
     return f"(SELECT value ->> '{key}' FROM json_each(:known))"
 
 
@@ -145,7 +152,7 @@ _FORMATS: Final = (
         unknown=_UNKNOWN_VERSION,
     ),
     # Alembic's table has only the newest revision of each branch, so a revision is applied if it or
-    # a later one is there. The keys bring the table's name and definition.
+    # a later one is there. The table's name and definition come from the migration's keys.
     _Format(
         "alembic",
         "",
@@ -219,7 +226,9 @@ _FORMATS: Final = (
 
 @frozen
 class ToolTable:
-    """A tool's table in one database. A ``run`` runs and records a statement with its arguments."""
+    """The table in which a migration tool lists its applied migrations, in one database. The
+    ``run`` argument of the methods that write is a function that executes a statement with its
+    arguments."""
 
     name: str
     _format: _Format
@@ -235,15 +244,18 @@ class ToolTable:
         return "" if value is None else str(value)
 
     def damage(self, plan: Plan) -> str:
-        """Why the tool itself would not go on, such as a migration that it has left half done."""
+        """Return why the tool itself would refuse to migrate the database, such as a migration that
+        it has left half done. Returns an empty string if it would not."""
         return self._text(self._format.damage, plan)
 
     def unknown(self, plan: Plan) -> str:
-        """The name, version or hash of an applied migration that the plan lacks, if any."""
+        """Return the name, version or hash of a migration that this table lists and the plan lacks,
+        or an empty string if there is none."""
         return self._text(self._format.unknown, plan)
 
     def has_skipped(self, pending: Migration, applied: Migration) -> bool:
-        """Whether the tool would stop because it has applied a later migration. Only goose does."""
+        """Return whether the tool would refuse to apply ``pending`` because it has already
+        ``applied`` a migration with a higher version. Only goose refuses that."""
         if self._format.tool != "goose":
             return False
         return int(pending.keys["goose"]["version"]) < int(applied.keys["goose"]["version"])
@@ -254,7 +266,7 @@ class ToolTable:
         return value if isinstance(value, str) else bool(value)
 
     def add(self, run: Callable[..., None], migration: Migration) -> None:
-        """Note a migration, unless the table has it."""
+        """Record a migration as applied in this table, unless the table already lists it."""
         for sql in () if self.has(migration) else self._format.record:
             run(sql.format(table=lexer.quoted(self.name)), migration.keys[self._format.tool])
 
@@ -263,7 +275,8 @@ class ToolTable:
 
 
 def _formats(plan: Plan) -> list[tuple[str, _Format]]:
-    """The tables of the tools that may have applied these migrations, with their names."""
+    """Return the table's name and the format of each tool that may have applied the plan's
+    migrations."""
     return [
         (form.table or plan.migrations[0].keys[form.tool]["table"], form)
         for form in _FORMATS
@@ -279,12 +292,12 @@ def names(plan: Plan) -> set[str]:
 def find(db: Any, plan: Plan) -> list[ToolTable]:
     """Return the bookkeeping tables that exist in the database, for the tools that may have applied
     these migrations."""
-    found: dict[str, ToolTable] = {}
+    by_name: dict[str, ToolTable] = {}
     for name, form in _formats(plan):
         columns = db.execute(f"PRAGMA main.table_info({lexer.quoted(name)})").fetchall()
         if any(column[1].lower() == form.column for column in columns):
-            found.setdefault(name, ToolTable(name, form, db))
-    return [*found.values()]
+            by_name.setdefault(name, ToolTable(name, form, db))
+    return [*by_name.values()]
 
 
 def create(run: Callable[..., None], plan: Plan) -> None:

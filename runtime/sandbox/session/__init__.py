@@ -5,13 +5,14 @@ pages go to the worker, which replicates them through rqlited (``specs/design/wr
 Start with ``runner``, and go on with ``connection``.
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
-- ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
+- ``connection``: runs one statement, and rejects what a tenant may not do.
+- ``pragmas``: what each pragma does. ``errors``: translates SQLite's errors for clients.
 - ``page_cache``: enlarges SQLite's cache for a long statement.
 - ``parameters``: binds Hrana's arguments. ``alter_column``: libSQL's ALTER COLUMN.
 - ``migration_record``: the migrations that a database has, which are part of a change set.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
-- ``effects``: the rows that a request has changed. ``tables``: how rows are told apart.
-- ``row_limit``: the most rows that a key may change. ``revert``: undoes an earlier request.
-- ``orphans``: the rows whose parents the rebuild of a table has lost.
+- ``effects``: the rows that a request has changed. ``tables``: the keys that identify rows.
+- ``row_limit``: limits the rows that an API key may change. ``revert``: undoes an earlier request.
+- ``orphans``: finds the rows that have lost their parent row in the rebuild of a table.
 - ``copies``: reads the pages that a client's local copy lacks.
 """

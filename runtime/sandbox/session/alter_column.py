@@ -62,9 +62,9 @@ class AlterColumn:
         return next(lexer.tokens(self.definition))
 
     def rebuild(self, query: Query) -> list[str]:
-        """Return the statements that follow :meth:`rename`. They need ``foreign_keys`` off and
-        ``legacy_alter_table`` on, so that other tables still refer to this one. Raises
-        :class:`Failed`."""
+        """Return the statements that rebuild the table with the new definition, to be run after
+        those of :meth:`rename`. They need ``foreign_keys`` off and ``legacy_alter_table`` on, so
+        that other tables still refer to this one. Raises :class:`Failed`."""
         entries = query(
             "SELECT type, name, sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE "
             "AND sql NOT NULL ORDER BY type <> 'table', rowid",
@@ -80,9 +80,9 @@ class AlterColumn:
         old = f"main.{quoted(before)}"
         described = query(f"PRAGMA main.table_xinfo({quoted(name)})", ())
         columns = [column[1] for column in described if not column[6]]
-        if "as" in _inherited(self.definition):  # it becomes a generated column
+        if "as" in _inherited(self.definition):  # The column becomes a generated one.
             columns = [column for column in columns if column != unquoted(self._name)]
-        if not query(f"PRAGMA main.index_xinfo({quoted(name)})", ()):  # it has row ids
+        if not query(f"PRAGMA main.index_xinfo({quoted(name)})", ()):  # The table has row ids.
             taken = {column[1].lower() for column in described}
             columns[:0] = [rowid for rowid in lexer.ROWIDS if rowid not in taken][:1]
         listed = ", ".join(map(quoted, columns))
@@ -96,36 +96,40 @@ class AlterColumn:
 
     def _edited(self, sql: str) -> str:
         """Return the CREATE TABLE statement ``sql`` with the column's definition replaced."""
-        wanted = unquoted(self._name).encode().lower()  # SQLite folds only ASCII
+        wanted = unquoted(self._name).encode().lower()  # SQLite ignores case only in ASCII.
         depth = 0
         begin = None
         end = 0
-        starts = False
+        starts_item = False
         for at, until in lexer.spans(sql):
             token = sql[at:until]
             if begin is not None and depth == 1 and token in (",", ")"):
-                given = _inherited(self.definition)
+                new_clauses = _inherited(self.definition)
                 kept = [
-                    text for word, text in _inherited(sql[begin:end]).items() if word not in given
+                    text
+                    for word, text in _inherited(sql[begin:end]).items()
+                    if word not in new_clauses
                 ]
                 return f"{sql[:begin]}{' '.join([self.definition, *kept])}{sql[end:]}"
-            is_name = starts and token.lower() not in _CONSTRAINTS
+            is_name = starts_item and token.lower() not in _CONSTRAINTS
             if is_name and unquoted(token).encode().lower() == wanted:
                 begin = at
             depth += (token == "(") - (token == ")")
-            starts = depth == 1 and token in ("(", ",")
+            starts_item = depth == 1 and token in ("(", ",")
             end = until
         raise _error(f"no such column: {self.column}")
 
     def check(self) -> None:
-        """Raises :class:`Failed` if the definition is more than that of one column."""
+        """Raise :class:`Failed` if the new definition has a comma or a closing parenthesis at its
+        top level, with which it could define more than one column."""
         if {",", ")"} & {*_outside_parentheses(self.definition)}:
             raise _error("syntax error in the new definition of the column")
 
 
 def _inherited(definition: str) -> dict[str, str]:
-    """The text of a column's PRIMARY KEY, UNIQUE and AS clauses, by their first word."""
-    found = dict[str, str]()
+    """Return the PRIMARY KEY, UNIQUE and AS clauses of a column's definition, keyed by their first
+    word in lower case. A new definition inherits those that it omits."""
+    clauses = dict[str, str]()
     depth = 0
     clause = ""
     begin = 0
@@ -134,19 +138,19 @@ def _inherited(definition: str) -> dict[str, str]:
         if not depth and word in ("constraint", *_INHERITED, *_REPLACED):
             begin, clause = begin if clause == "constraint" else at, word
         if clause in _INHERITED:
-            found[clause] = definition[begin:until]
+            clauses[clause] = definition[begin:until]
         depth += (word == "(") - (word == ")")
-    return found
+    return clauses
 
 
 def _outside_parentheses(sql: str) -> list[str]:
-    found = list[str]()
+    tokens = list[str]()
     depth = 0
     for token in lexer.tokens(sql):
         if depth == 0:
-            found.append(token.lower())
+            tokens.append(token.lower())
         depth += (token == "(") - (token == ")")
-    return found
+    return tokens
 
 
 def _error(detail: str) -> Failed:

@@ -13,12 +13,13 @@ from runtime.sandbox.session.effects import Effects
 
 
 class ChangedRows:
-    """Takes the preupdate hook of a connection. Only the main schema counts."""
+    """Installs itself as a connection's preupdate hook, and tracks the changes of rows in the main
+    schema."""
 
     def __init__(self, db: Any, effects: Effects) -> None:
         self._db = db
         self.recorders = [effects]
-        """Each of these gets all changes."""
+        """The :class:`Effects` to which each changed row is passed."""
         self.reset()
         db.preupdate_hook(self._on_change)
 
@@ -27,16 +28,19 @@ class ChangedRows:
         self.tables: set[str] = set()
         """The tables in which the statement has changed rows."""
         self.targets: set[str] = set()
-        """Those in which it has done so without a trigger or a foreign key. An empty name stands
-        for the temporary tables."""
+        """The tables that the statement has changed directly, and not through a trigger or a
+        foreign key. An empty name stands for any temporary table."""
         self.nested = False
-        """A trigger or a foreign key has changed some rows."""
+        """Whether a trigger or the action of a foreign key has changed rows during the
+        statement."""
         self.inserted: int | None = None
-        """The last row id that the statement has inserted itself."""
+        """The row id of the last row that the statement has inserted directly, and not through a
+        trigger."""
 
     @contextmanager
     def ignored(self) -> Generator[None]:
-        """Remove the hook for a while, which makes large writes to temporary tables faster."""
+        """Remove the preupdate hook within the ``with`` block, so that changes are not tracked.
+        That makes large writes to temporary tables faster."""
         self._db.preupdate_hook(None)
         try:
             yield

@@ -1,8 +1,7 @@
-"""One SQLite connection to a replica's files, and one statement on it.
+"""A SQLite connection to a replica's files, which runs a tenant's statements one at a time.
 
-A statement does what it does in SQLite, except that it reaches nothing outside its database
-(``specs/reference/sql.md``).
-"""
+A statement behaves as in plain SQLite, except that it cannot reach anything outside its database
+(``specs/reference/sql.md``)."""
 
 from __future__ import annotations
 
@@ -62,17 +61,20 @@ _REDEFINING: Final = (
     apsw.SQLITE_CREATE_TRIGGER,
     apsw.SQLITE_CREATE_TEMP_TRIGGER,
 )
-"""Actions that lead to a write of the table in their second argument."""
-_CACHED: Final = lexer.DML | {"select"}
+"""The authorizer's actions that alter a table or create a trigger on it, either of which can lead
+to writes of that table. Their second argument is the table's name."""
+_CACHED_VERBS: Final = lexer.DML | {"select"}
 _ANALYZING: Final = ("analyze", "pragma optimize")
 _PROGRESS: Final = 20_000
-"""Instructions of SQLite between two checks of the deadline: about half a millisecond."""
+"""The number of instructions of SQLite's virtual machine between two checks of the deadline. They
+take about half a millisecond."""
 _LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
 _REBUILD_ADVICE: Final = "nothing was changed: copy their parents too, or delete these rows first"
 
 
 class _Mark(NamedTuple):
-    """The properties of :class:`InnerFile` at the beginning of an effect."""
+    """The counters of the :class:`InnerFile` at one moment. Comparing two marks shows whether the
+    schema or any page was changed between them."""
 
     schema_cookie: int = 0
     written_bytes: int = 0
@@ -80,7 +82,8 @@ class _Mark(NamedTuple):
 
 
 class Connection:
-    """``files``: see :class:`OuterFile`. Call :meth:`refresh` and :meth:`adopt` before the first
+    """A connection to a tenant's database. ``files`` are the descriptors of the replica's files, as
+    :class:`OuterFile` takes them. Call :meth:`refresh` and :meth:`adopt` before the first
     statement.
 
     Every method that reads the database may raise :class:`ViewLost`. It may also raise
@@ -109,74 +112,91 @@ class Connection:
         self._effects = Effects(db)
         self._changed = ChangedRows(db, self._effects)
         self._row_limit = 0
-        self._limited = Effects(db)
-        """The changes of the present transaction, while there is a row limit."""
+        self._row_limit_effects = Effects(db)
+        """Records the changes of the present transaction, so that they can be checked against the
+        client's row limit. It is unused if there is no limit."""
         self._before_transaction = _Mark()
-        """Like ``_before_effect``, for ``_limited``."""
+        """The file's counters when ``_row_limit_effects`` began to record."""
         self._revert: Revert | None = None
         self.past_files: Sequence[int] = ()
-        """The files for the next :class:`runtime.common.sql.reverts.Compare`, which closes them."""
+        """The descriptors of the two files that the next
+        :class:`runtime.common.sql.reverts.Compare` step of a revert compares: the database before
+        and after an earlier write. That step closes them."""
         self._write_verbs: set[str] = set()
         """The verbs of the writes that have run under the present write lock."""
         self._has_vacuumed = False
-        """A VACUUM has succeeded under the present write lock."""
+        """Whether a VACUUM has succeeded under the present write lock."""
         self._before_effect = _Mark()
         self._is_dry_run = False
         self._dropping: str | None = None
         """The table that the statement which is being prepared would drop."""
         self._suspends_keys = False
-        """Foreign keys are off only for the present statement, which is a DROP TABLE."""
+        """Whether foreign keys are switched off just for the present statement, which is a DROP
+        TABLE."""
         self._before_drop: tuple[Orphans, int] | None = None
-        """The orphans and the file's change counter before this request first dropped a parent."""
+        """The rows without a parent, and the file's change counter, just before this request first
+        dropped a table that a foreign key references. It is None if the request has dropped no such
+        table."""
         self._orphans_checked_at: int | None = None
-        """The change counter at the last check since then. The same rows need no second scan."""
+        """The file's change counter when :meth:`check_rebuilds` last passed. As long as the counter
+        stays the same, the tables need not be scanned again."""
         self.deadline = math.inf
         """The time after which a statement is interrupted, in monotonic seconds."""
         self.cpu_deadline = math.inf
-        """A second deadline, in seconds of this thread's CPU time."""
+        """The value of ``time.thread_time()``, which is CPU time, after which a statement is
+        interrupted even if ``deadline`` has not passed."""
         self.foreign_keys = True
         """Whether foreign keys are enforced in a session that has not set the pragma."""
         self.implicit = False
-        """The gateway has begun the transaction, not the client."""
+        """Whether the gateway has wrapped the request in a transaction that the client did not
+        begin itself."""
         self.read_only = False
-        """The client may not write, not even to a temporary table."""
+        """Whether the client is forbidden to write, even to a temporary table."""
         self._configured = False
         self._cookie: int | None = None
         """The schema cookie for which SQLite has read the schema, if that is known."""
-        self._age = 0
+        self._schema_age = 0
         """A counter that becomes part of the text of each cached statement, so that raising it
         bypasses the cache. apsw would otherwise describe a statement's columns by the schema that
         it was first prepared with."""
         self._has_schema: tuple[int | None, tuple[int, str]] | None = None
-        """The last successful check of :meth:`lacks`: a head, and the migration that was found
-        there."""
-        self._created = False
+        """Caches the last successful check of :meth:`lacks`: the head that names the database's
+        state, and the number and digest of the migration that this state has."""
+        self._may_have_temporary = False
+        """Whether a statement has changed a schema, so that temporary objects may exist."""
         self._has_irreversible_pragma = False
         self._pragmas: dict[str, str] = {}
         self._defaults: dict[str, str] = {}
         self._state: State | None = None
-        self._counted = False
+        self._has_own_counters = False
+        """Whether the present client has written, so that SQLite's counters are its own."""
         self._counters_known = False
-        self._total = 0
-        self._client = self._preparing = False
-        self._permitted = self._denied = ""
+        self._total_changes_at_adopt = 0
+        self._runs_client_sql = self._preparing = False
+        """Whether the running statement is a client's, and whether SQLite is still preparing it."""
+        self._permitted_pragma = self._denial = ""
+        """The pragma that the authorizer permits, and its message if it has denied an action."""
         self._description: Description = ()
-        self._compiled = 0
+        self._prepared_count = 0
         self._interrupted = False
         db.authorizer = self._authorize
 
     def _on_progress(self) -> bool:
         """Let the cache grow, and return whether the running statement has to be interrupted."""
-        if self.deadline == math.inf:  # a statement of ours, such as a rollback
+        # Torpor's own statements, such as a rollback, have no deadline.
+        if self.deadline == math.inf:
             return False
         late = time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
         self._interrupted = self._interrupted or late
         if not late and not self._preparing:
-            client, self._client = self._client, False  # The authorizer must permit the pragma.
+            client, self._runs_client_sql = (
+                self._runs_client_sql,
+                False,
+            )  # The authorizer must permit the pragma.
             try:
                 self.cache.grow()
             finally:
-                self._client = client
+                self._runs_client_sql = client
         return late
 
     def close(self) -> None:
@@ -189,17 +209,19 @@ class Connection:
 
     @property
     def has_temporary(self) -> bool:
-        """Whether it has temporary tables, views or triggers."""
-        if not self._has_opened_temp:  # The query below would open it.
-            self._created = self._created and self._db.in_transaction
+        """Whether the connection has temporary tables, views or triggers."""
+        if not self._has_opened_temp:  # The query below would open the database `temp`.
+            self._may_have_temporary = self._may_have_temporary and self._db.in_transaction
             return False
         try:
-            found = self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
-        except (ViewLost, Damaged):  # SQLite has tried to read the main schema again
+            has_objects = self._may_have_temporary and bool(
+                self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1")
+            )
+        except (ViewLost, Damaged):  # SQLite has tried to read the main schema again.
             return True
-        if not (found or self._db.in_transaction):
-            self._created = False  # so later requests need not look again
-        return found
+        if not (has_objects or self._db.in_transaction):
+            self._may_have_temporary = False  # Later requests can then skip the query.
+        return has_objects
 
     @property
     def _has_opened_temp(self) -> bool:
@@ -208,8 +230,9 @@ class Connection:
 
     @property
     def is_reusable(self) -> bool:
-        """Whether :meth:`adopt` can make it behave like a new connection. Even without a table,
-        ``temp`` has a header and settings that the next client would see."""
+        """Whether :meth:`adopt` can reset this connection so that it behaves like a new one. It
+        cannot after an irreversible pragma, or once the database ``temp`` is open: even without a
+        table, that has a header and settings that the next client would see."""
         return not (self._has_irreversible_pragma or self._has_opened_temp)
 
     @property
@@ -231,12 +254,13 @@ class Connection:
         cookie = self._before_effect.schema_cookie
         if cookie == self._cookie:
             return
-        self._age += 1
+        self._schema_age += 1
         try:
             self._query("PRAGMA writable_schema = RESET")
             if not self._configured:
-                # With FAST, a freed page would keep deleted values when it becomes a trunk of the
-                # freelist or an overflow page. History and local copies would get them.
+                # With secure_delete = FAST, a freed page would keep deleted values when it becomes
+                # a trunk of the freelist or an overflow page. History and local copies would get
+                # them.
                 self._query(
                     f"PRAGMA cache_size = -{DEFAULT_KIB}; PRAGMA secure_delete = ON; "
                     f"PRAGMA max_page_count = {self._limits.database_bytes // layout.PAGE}"
@@ -248,10 +272,12 @@ class Connection:
 
     @contextmanager
     def read_lock(self) -> Generator[None]:
-        """Hold SQLite's read lock, which each statement would otherwise take and release by a dozen
-        calls of the file. Only SELECT may run meanwhile. Raises :class:`Failed`."""
+        """Hold SQLite's read lock across several statements. Otherwise each would take and release
+        it, which costs a dozen calls of the VFS. Only SELECT may run meanwhile. Raises
+        :class:`Failed`."""
         try:
-            cursor = self._db.execute("PRAGMA main.schema_version")  # its row is never fetched
+            # The statement holds the lock for as long as its row is not fetched.
+            cursor = self._db.execute("PRAGMA main.schema_version")
         except apsw.Error as error:
             raise failed(error) from None
         try:
@@ -267,8 +293,8 @@ class Connection:
         self.deadline = deadline
 
     def effect(self) -> Effect:
-        """Return what was committed under the write lock since the last call. No transaction may be
-        open. Raises :class:`Failed`."""
+        """Return the changes of rows and of the schema that were committed under the write lock
+        since the last call. No transaction may be open. Raises :class:`Failed`."""
         now = self._mark()
         effect = self._take(self._effects, self._before_effect, now, complete=self._is_dry_run)
         self._before_effect = now
@@ -279,16 +305,17 @@ class Connection:
         return _Mark(self.file.schema_cookie, self.file.written_bytes, self.file.change_counter)
 
     def _take(self, recorder: Effects, before: _Mark, now: _Mark, *, complete: bool) -> Effect:
-        """Take the effect between two marks. See :meth:`Effects.take`."""
+        """Return the changes that ``recorder`` has collected between the marks ``before`` and
+        ``now``, and clear it. For ``complete``, see :meth:`Effects.take`."""
         if complete and now.change_counter == before.change_counter:
-            recorder.clear()  # Its counts are those of rows that were rolled back.
+            recorder.clear()  # Nothing was committed, so the rows that it counted were rolled back.
             return Effect()
         deadline = self.deadline
         self.deadline = math.inf  # The work is bounded, and the request has succeeded already.
         try:
             with self.read_lock():
                 return recorder.take(
-                    self._age,
+                    self._schema_age,
                     schema_changed=now.schema_cookie != before.schema_cookie,
                     written_bytes=now.written_bytes - before.written_bytes,
                     complete=complete,
@@ -297,8 +324,9 @@ class Connection:
             self.deadline = deadline
 
     def change_set(self, send_stage: Callable[[layout.Edits], None]) -> ChangeSet | None:
-        """Return what it has committed under the write lock, if anything, and give up the lock.
-        ``send_stage`` gets the edits that do not fit into the change set itself."""
+        """Return the page edits that this connection has committed under the write lock, or None if
+        it has changed nothing, and give up the lock. The edits of a large change are passed to
+        ``send_stage`` in parts of about :data:`STAGE_BYTES`, and only the last part is returned."""
         edits = layout.Edits()
         size = 0
         stages = 0
@@ -337,14 +365,15 @@ class Connection:
         only if the replica has them. If they are being replicated, ``head`` is their new head."""
         if self.file.writable:
             self._effects.clear()
-            self._limited.clear()
+            self._row_limit_effects.clear()
             self._write_verbs.clear()
             self._before_drop = None
             self._has_vacuumed = False
             self._is_dry_run = False
             self._scratch.reserve_bytes = 0
         if self.file.has_changed_schema(self._cookie):
-            # If the writes are lost, another schema will get the same cookie.
+            # Read the schema again at the next refresh. If these writes are never replicated, a
+            # different schema can get the same cookie.
             self._cookie = None
         self._record.changed = None
         self.file.writable = False
@@ -352,7 +381,7 @@ class Connection:
 
     def begin_dry_run(self) -> None:
         """Let the next statements write without the write lock, until :meth:`end_dry_run` or
-        :meth:`unlock`. Their effect may be as large as a result."""
+        :meth:`unlock`. Their changed rows are recorded up to the limits of a query's result."""
         self.file.writable = True
         self._is_dry_run = True
         self._effects.enlarge(self._limits.rows, self._limits.result_bytes)
@@ -368,24 +397,30 @@ class Connection:
         return effect
 
     def limit_rows(self, limit: int) -> None:
-        """Set the row limit of the client whose statements come next; 0 means none."""
+        """Set the maximum number of rows that a transaction of the next client may change. 0 means
+        no limit."""
         if limit != self._row_limit:
             self._row_limit = limit
-            self._changed.recorders = [self._effects, self._limited] if limit else [self._effects]
+            self._changed.recorders = (
+                [self._effects, self._row_limit_effects] if limit else [self._effects]
+            )
             self._before_transaction = self._before_effect
 
     def check_row_limit(self) -> None:
-        """Check the transaction that the last statement has ended, if any. Raises :class:`Aborted`
-        and :class:`Failed`."""
+        """If the last statement has ended a writing transaction, check that transaction against the
+        client's row limit. Raises :class:`Aborted` if it exceeds the limit, and :class:`Failed`."""
         if self._row_limit and self.file.writable and not self._db.in_transaction:
             now = self._mark()
-            effect = self._take(self._limited, self._before_transaction, now, complete=True)
+            effect = self._take(
+                self._row_limit_effects, self._before_transaction, now, complete=True
+            )
             self._before_transaction = now
             row_limit.check(self._row_limit, effect)
 
     def check_rebuilds(self) -> None:
-        """Raise :class:`Aborted` if the request has rebuilt a table with foreign keys on, and has
-        lost the parents of some rows. This does nothing while a transaction is open."""
+        """Raise :class:`Aborted` if the request has dropped and recreated a table while foreign
+        keys were on, and rows of other tables have lost their parent row by that. This does nothing
+        while a transaction is open."""
         if self._before_drop is None or self._db.in_transaction:
             return
         orphans, change_counter = self._before_drop
@@ -403,18 +438,19 @@ class Connection:
         self._orphans_checked_at = self.file.change_counter
 
     def stored(self, key: str) -> tuple[str, bytes] | None:
-        """The digest and the outcome that are stored for an idempotency key."""
-        found = self._outer.query("SELECT digest, outcome FROM keys WHERE key = ?", key)
-        return found[0] if found else None
+        """Return the request's digest and the encoded outcome that are stored for an idempotency
+        key, or None if the key is not stored."""
+        rows = self._outer.query("SELECT digest, outcome FROM keys WHERE key = ?", key)
+        return rows[0] if rows else None
 
     def lacks(self, schema: tuple[int, str]) -> Failure | None:
-        """Return an error if the database lacks this migration, or else None. See
-        :attr:`Request.schema`."""
+        """Return an error if the database lacks the migration that a request needs, or else None.
+        ``schema`` is the number and the digest of that migration, as in :attr:`Request.schema`."""
         head = self.file.head
         if (head, schema) == self._has_schema:
             return None
-        number, found = self._record.schema(schema[1])
-        if found if schema[1] else number >= schema[0]:
+        number, has_digest = self._record.schema(schema[1])
+        if has_digest if schema[1] else number >= schema[0]:
             self._has_schema = head, schema
             return None
         has = "other migrations" if number >= schema[0] else f"schema {number}"
@@ -429,17 +465,18 @@ class Connection:
         :attr:`Request.counters_known`."""
         self._counters_known = counters_known
         wanted = {} if state is None else state.pragmas
-        # Any statement of ours may have switched defer_foreign_keys off since it was set.
+        # Set defer_foreign_keys again in any case, because SQLite switches it off at each commit,
+        # also at that of one of Torpor's own statements.
         if wanted != self._pragmas or "defer_foreign_keys" in wanted:
             for name in [*self._pragmas]:
-                self._set(name, self._defaults[name])
+                self._set_pragma(name, self._defaults[name])
             self._pragmas = {}
             for name in pragmas.SETTINGS.intersection(wanted):
-                self._set(name, wanted[name])
+                self._set_pragma(name, wanted[name])
             self._apply_foreign_keys()
         self._state = state
-        self._counted = False
-        self._total = self._db.total_changes()
+        self._has_own_counters = False
+        self._total_changes_at_adopt = self._db.total_changes()
         self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
 
     def state(self) -> State | None:
@@ -450,20 +487,20 @@ class Connection:
         counters = self.last_insert_rowid(), self.changes(), self.total_changes()
         return State(dict(self._pragmas), *counters)
 
-    def _set(self, name: str, value: str) -> None:
-        self._remember(name, value)
+    def _set_pragma(self, name: str, value: str) -> None:
+        self._remember_pragma(name, value)
         if name != "foreign_keys":
             self._query(f"PRAGMA {name} = {literal(value.replace(chr(0), ''))}")
 
-    def _remember(self, name: str, value: str) -> None:
+    def _remember_pragma(self, name: str, value: str) -> None:
         if len(value) > PRAGMA_CHARACTERS:
             detail = f"the value of PRAGMA {name} may have {PRAGMA_CHARACTERS} characters"
             raise Failed("sql-refused", detail)
         if name == "cache_size":
             self.cache.shrink()  # A later shrink would overwrite this value.
         if name not in self._defaults:
-            found = self._query(f"PRAGMA {name}")
-            self._defaults[name] = str(found[0][0]) if found else "0"
+            rows = self._query(f"PRAGMA {name}")
+            self._defaults[name] = str(rows[0][0]) if rows else "0"
         self._pragmas[name] = value
         self._has_irreversible_pragma |= name in pragmas.IRREVERSIBLE
 
@@ -472,25 +509,30 @@ class Connection:
         enabled = self.foreign_keys if value is None else pragmas.is_on(value)
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(enabled))
 
-    # Clients share a connection in sequence, so SQLite's own counters would leak between them.
+    # Replacements for SQLite's functions of the same names. Clients use a connection one after
+    # another, so SQLite's own counters would show one client's writes to the next.
 
     def last_insert_rowid(self) -> int:
-        found: int = self._db.last_insert_rowid()
-        if not (found or self._counted or self._changed.tables):
+        rowid: int = self._db.last_insert_rowid()
+        if not (rowid or self._has_own_counters or self._changed.tables):
             self._remembered("last_insert_rowid")
-        return found
+        return rowid
 
     def changes(self) -> int:
-        if self._counted or self._changed.nested:
+        if self._has_own_counters or self._changed.nested:
             return self._db.changes()
         return self._remembered("changes").changes
 
     def total_changes(self) -> int:
-        state = self._state if self._counted else self._remembered("total_changes")
-        return self._db.total_changes() - self._total + (state.total_changes if state else 0)
+        state = self._state if self._has_own_counters else self._remembered("total_changes")
+        return (
+            self._db.total_changes()
+            - self._total_changes_at_adopt
+            + (state.total_changes if state else 0)
+        )
 
     def _remembered(self, function: str) -> State:
-        if self._state is None or (self._client and not self._counters_known):
+        if self._state is None or (self._runs_client_sql and not self._counters_known):
             raise Failed(
                 "sql-refused",
                 f"{function}() does not know of earlier requests: send it in the same request or "
@@ -505,10 +547,11 @@ class Connection:
     ) -> tuple[tuple[int, int] | None, Cursor | None, bytes]:
         """Run one statement.
 
-        Returns the number of changed rows and the id of the inserted one, unless it only reads; and
-        its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
-        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock` and
-        MemoryError."""
+        Returns three values. The first is the number of changed rows and the id of the inserted
+        row, or None if the statement only reads. The second is its cursor, or None if it has no
+        columns. The third is the JSON of its rows, from :meth:`Cursor.read`. With ``page``, that
+        may be only the first rows, and the cursor then stays open. Raises :class:`Failed`,
+        :class:`Aborted`, :class:`NeedsLock` and MemoryError."""
         db = self._db
         verb = statement.verb
         if self._row_limit and verb in lexer.DDL:
@@ -560,18 +603,22 @@ class Connection:
             except Failed as failure:
                 if self.file.wants_lock:
                     raise NeedsLock from None
-                # Closing a statement with RETURNING keeps its rows, which its client will not get.
+                # If the result of a write with RETURNING cannot be delivered, SQLite still keeps
+                # the write when its cursor is closed. So discard the transaction.
                 if verb in lexer.WRITES and cursor is not None and not failure.failure.code:
                     raise Aborted(*astuple(failure.failure)) from None
                 error = failure
-            self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
-            self._created = self._created or verb in lexer.DDL
-            if (verb not in _CACHED and verb not in lexer.CONTROL) or (
-                self._created and (error is not None or verb.startswith("rollback"))
+            self._has_own_counters = (
+                self._has_own_counters or verb in lexer.DML or db.total_changes() != total
+            )
+            self._may_have_temporary = self._may_have_temporary or verb in lexer.DDL
+            if (verb not in _CACHED_VERBS and verb not in lexer.CONTROL) or (
+                self._may_have_temporary and (error is not None or verb.startswith("rollback"))
             ):
-                self._age += 1
+                self._schema_age += 1
             counts = self._counts(verb, last_id, cursor)
-            # A statement that fails may keep some of its rows, and then has counted them.
+            # This also applies after an error: a statement that fails may keep some of its rows, as
+            # with OR FAIL, and SQLite then counts them.
             if verb in lexer.DML and db.total_changes() != total and db.changes():
                 for recorder in self._changed.recorders:
                     recorder.has_written(self._changed.targets)
@@ -582,8 +629,8 @@ class Connection:
                 self._forget_deferral()
             if cursor is None or cursor.done:
                 self.cache.shrink()
-        except apsw.Error as ours:  # of a statement that was not the client's
-            failure = failed(ours).failure
+        except apsw.Error as internal_error:  # One of Torpor's own statements has failed.
+            failure = failed(internal_error).failure
             raise Aborted(*astuple(failure)) from None
         finally:
             if self._suspends_keys:
@@ -597,13 +644,15 @@ class Connection:
             for recorder in self._changed.recorders:
                 if statement.verb not in lexer.DML:
                     recorder.will_define(statement)
-                if self._is_dry_run or recorder is self._limited:
+                if self._is_dry_run or recorder is self._row_limit_effects:
                     recorder.note_counters()
         except apsw.Error as error:
             raise failed(error) from None
 
     def _will_drop(self, name: str) -> None:
-        """Note what cannot be read any more once a table is dropped. Raises apsw.Error."""
+        """Before a table is dropped, record what cannot be determined afterwards: the number of its
+        rows for a dry run, and the rows that had no parent even before the drop. Raises
+        apsw.Error."""
         if self._is_dry_run:
             self._effects.will_drop(name)
         if self._suspends_keys and self._before_drop is None and is_parent(self._db, name):
@@ -649,7 +698,7 @@ class Connection:
 
         cursor = self._db.cursor()
         cursor.exec_trace = prepared
-        self._client = True
+        self._runs_client_sql = True
         self._preparing = True
         self._interrupted = False
         try:
@@ -659,7 +708,7 @@ class Connection:
         except Exception as error:  # noqa: BLE001 (it is raised again)
             raise self._translated(error) from None
         finally:
-            self._client = self._preparing = False
+            self._runs_client_sql = self._preparing = False
             cursor.close(True)
         about = {
             "params": [{"name": name} for name in names],
@@ -669,8 +718,8 @@ class Connection:
         return b"%b,%b" % (orjson.dumps(about)[1:-1], hrana_columns(self._description))
 
     def _pages(self, statement: Statement) -> bytes:
-        """Run a statement with the verb :data:`lexer.PAGES`, and return its result in MessagePack.
-        Raises :class:`Failed`."""
+        """Return the next pages that a client's local copy lacks, as a ``Part`` in MessagePack.
+        ``statement`` has the verb :data:`lexer.PAGES`. Raises :class:`Failed`."""
         (progress,) = msgspec.convert(statement.args, tuple[Progress])
         try:
             return encode(copies.read(self._outer, self._query, progress))
@@ -693,7 +742,8 @@ class Connection:
         run("SAVEPOINT alter_column")
         try:
             run(*alter.rename())
-            db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)  # unlike the pragma, this works here
+            # Unlike the pragma, this works within a transaction.
+            db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
             db.config(_LEGACY_ALTER, 1)
             run(*alter.rebuild(self._query))
         except Aborted:
@@ -715,14 +765,16 @@ class Connection:
         raise NotImplementedError
 
     def _revert_step(self, statement: Statement) -> bytes:
-        """Run a statement with the verb :data:`lexer.REVERT`, and return the members of its result.
-        The errors are those of :meth:`run`."""
+        """Run one step of a revert, which comes as a statement with the verb :data:`lexer.REVERT`.
+        Returns the step's result as a JSON object without its braces. Raises the same errors as
+        :meth:`run`."""
         (step,) = msgspec.convert(statement.args, tuple[reverts.Step])
         writable = self.file.writable
         if isinstance(step, reverts.Apply) and not writable:
             raise NeedsLock
         self._revert = self._revert or Revert(self._db, self._changed, self._limits)
-        self._scratch.enabled = True  # Its temporary tables can be as large as the database.
+        # A revert's temporary tables can be as large as the database, so let them use the disk.
+        self._scratch.enabled = True
         try:
             match step:
                 case reverts.Note():
@@ -748,7 +800,8 @@ class Connection:
                 file.refresh()
                 self._query(f"ATTACH '{schema}' AS {schema}")
             pending = revert.compare(step)
-        except Damaged as damage:  # It must not be taken for a fault of the replica.
+        # Report this as a damaged file from history, so that the replica is not blamed.
+        except Damaged as damage:
             raise Aborted("storage-failed", f"a state from history is damaged: {damage}") from None
         self._query("DETACH past; DETACH next")
         return pending
@@ -756,19 +809,21 @@ class Connection:
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
         """Begin a statement, and return its cursor. Returns None if the statement has no columns,
         in which case it has run to its end. Raises :class:`Failed`."""
-        cached = statement.verb in _CACHED
+        cached = statement.verb in _CACHED_VERBS
         sql = sql or self._rewritten(statement)
         cursor = self._db.cursor()
         cursor.exec_trace = self._on_prepared
         self._dropping = None
         self._description = ()
-        self._compiled = 0 if statement.verb else 1
-        self._client = True
+        self._prepared_count = 0 if statement.verb else 1
+        self._runs_client_sql = True
         self._preparing = True
         self._interrupted = False
         try:
-            # No statement of ours begins with a comment, so a client never gets one from the cache.
-            cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
+            # The comment also separates clients' statements from Torpor's own in apsw's cache,
+            # since those never begin with one. So a client cannot get a statement that was prepared
+            # without the authorizer's checks.
+            cursor.execute(f"/*{self._schema_age}*/{sql}", statement.args or (), can_cache=cached)
             if not self._description:
                 cursor.fetchall()
             self._check_interruption()
@@ -776,24 +831,25 @@ class Connection:
             cursor.close(True)
             raise self._translated(error) from None
         finally:
-            self._client = self._preparing = False
-            self._permitted = ""
+            self._runs_client_sql = self._preparing = False
+            self._permitted_pragma = ""
         if not self._description:
             return None
-        # Only the statements of a transaction are ever repeated.
+        # Only a transaction's statements are ever replayed, so only their rows need a hash.
         return Cursor(cursor, self._description, form, compared=self._db.in_transaction)
 
     def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
-        """Call :meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is
-        closed."""
+        """Return the next rows of a cursor as JSON; see :meth:`Cursor.read`. Raises the same errors
+        as :meth:`run`, and closes the cursor if it fails."""
         return self._stepping(cursor, lambda: cursor.read(max_rows, max_bytes, page=page))
 
     def repeats(self, cursor: Cursor, earlier: Cursor) -> bool:
-        """Call :meth:`Cursor.repeats`, and handle errors as :meth:`read` does."""
+        """Return whether ``cursor`` gives the same rows as ``earlier`` did; see
+        :meth:`Cursor.repeats`. Errors are handled as in :meth:`read`."""
         return self._stepping(cursor, lambda: cursor.repeats(earlier))
 
     def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
-        self._client = True
+        self._runs_client_sql = True
         self._interrupted = False
         try:
             result = step()
@@ -803,7 +859,7 @@ class Connection:
             cursor.close()
             raise self._translated(error) from None
         finally:
-            self._client = False
+            self._runs_client_sql = False
 
     def _check_interruption(self) -> None:
         """Raise :class:`Aborted` if the statement was interrupted. A virtual table may mistake an
@@ -813,7 +869,7 @@ class Connection:
             raise Aborted(*astuple(TIMEOUT))
 
     def _translated(self, error: BaseException) -> BaseException:
-        denied, self._denied = self._denied, ""
+        denied, self._denial = self._denial, ""
         if isinstance(error, apsw.Error) and not isinstance(error, apsw.InterruptError):
             self._check_interruption()
         if isinstance(error, apsw.Error):
@@ -827,8 +883,8 @@ class Connection:
         return error
 
     def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
-        self._compiled += 1
-        if self._compiled > 1:
+        self._prepared_count += 1
+        if self._prepared_count > 1:
             raise Aborted("sql-refused", "the text could not be split into statements")
         if self.read_only and not (cursor.is_readonly or cursor.is_explain):
             raise NeedsLock
@@ -850,14 +906,16 @@ class Connection:
         :class:`Failed`."""
         sql = statement.sql
         verb = statement.verb
-        if verb in _CACHED:
+        if verb in _CACHED_VERBS:
             return sql
         if verb in lexer.PRAGMAS:
             return self._pragma(statement)
         if verb == "vacuum":
             return self._vacuum(sql)
         if verb == "begin" and lexer.words(sql, 2)[1] == "concurrent":
-            return "BEGIN"  # Turso's writers run side by side, and these take turns
+            # Turso runs such transactions concurrently. Here they are ordinary ones, which wait for
+            # the write lock.
+            return "BEGIN"
         try:
             return vector_index.as_stored(self._db, sql) if verb == "create" else sql
         except apsw.Error as error:
@@ -870,7 +928,7 @@ class Connection:
         if name == "optimize" and not self.file.writable:
             raise NeedsLock
         if statement.verb != "pragma" or name in pragmas.INSPECTING:
-            self._permitted = name
+            self._permitted_pragma = name
         elif value is None:
             return "" if name in pragmas.ACTIONS else statement.sql
         elif name in pragmas.FORBIDDEN or (name == "writable_schema" and pragmas.is_on(value)):
@@ -878,14 +936,15 @@ class Connection:
         elif name not in pragmas.SETTINGS:
             return ""
         elif name == "foreign_keys":
-            # Within a transaction SQLite ignores it. But this client did not begin one.
+            # SQLite ignores this pragma within a transaction. It does take effect if only the
+            # gateway has begun the transaction, because the client does not know of that.
             if self.implicit or not self._db.in_transaction:
-                self._remember(name, value)
+                self._remember_pragma(name, value)
                 self._apply_foreign_keys()
             return ""
         else:
-            self._remember(name, value)
-            self._permitted = name
+            self._remember_pragma(name, value)
+            self._permitted_pragma = name
         return statement.sql
 
     def _vacuum(self, sql: str) -> str:
@@ -896,7 +955,9 @@ class Connection:
         if not self.file.writable:
             raise NeedsLock
         try:
-            self._query(sql)  # not as the client's statement, because SQLite attaches a database
+            # Run it as Torpor's own statement, because VACUUM attaches a database, which the
+            # authorizer denies to clients.
+            self._query(sql)
         except apsw.Error as error:
             raise failed(error) from None
         # SQLite does nothing for VACUUM temp.
@@ -911,21 +972,21 @@ class Connection:
                 self._dropping = first
             for recorder in self._changed.recorders:
                 recorder.authorized(action, first or "", second or "")
-        if not self._client or action == apsw.SQLITE_READ:
+        if not self._runs_client_sql or action == apsw.SQLITE_READ:
             return apsw.SQLITE_OK
         name = (first or "").lower()
         if action == apsw.SQLITE_ATTACH:
-            self._denied = "ATTACH is not allowed: a session has one database"
+            self._denial = "ATTACH is not allowed: a session has one database"
         elif action == apsw.SQLITE_FUNCTION and second in FORBIDDEN_FUNCTIONS:
-            self._denied = f"{second}() is not allowed"
+            self._denial = f"{second}() is not allowed"
         elif action in _WRITING and self._preparing and VECTOR_CHUNKS.search(name):
-            self._denied = f"table {first} may not be modified"
+            self._denial = f"table {first} may not be modified"
         elif action in _REDEFINING and self._preparing and VECTOR_CHUNKS.search(second or ""):
-            self._denied = f"table {second} may not be altered"
-        elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
+            self._denial = f"table {second} may not be altered"
+        elif action == apsw.SQLITE_PRAGMA and name != self._permitted_pragma:
             if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
                 return apsw.SQLITE_OK
-            self._denied = f"PRAGMA {name} has to be a statement of its own"
+            self._denial = f"PRAGMA {name} has to be a statement of its own"
         else:
             return apsw.SQLITE_OK
         return apsw.SQLITE_DENY

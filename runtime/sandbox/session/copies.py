@@ -1,9 +1,9 @@
 """Reads the pages that a client's local copy lacks, one part at a time, in a sandbox.
 
-Each part is an ordinary read with a snapshot of its own, perhaps on another member. So a part also
-repeats those pages of the earlier parts that have changed since. The last part makes the copy equal
-to its snapshot. :mod:`runtime.gateway.api.copies` requests the parts.
-"""
+The transfer as a whole is called a *pull*. Each part is an ordinary read with a snapshot of its
+own, perhaps on another member. So a part also repeats those pages of the earlier parts that have
+changed since. The last part makes the copy equal to its snapshot. :mod:`runtime.gateway.api.copies`
+requests the parts."""
 
 # ruff: noqa: N802 (apsw names the methods of a file)
 from __future__ import annotations
@@ -29,10 +29,12 @@ from runtime.sandbox.session.errors import Failed
 from runtime.sandbox.vectors import index as vector_index
 
 FIRST_PART_PAGES: Final = 64
-"""The first part is small, because any number of clients may wait with one in a worker's memory."""
+"""The number of pages in the first part of a pull. It is small, because a worker may hold a first
+part in memory for each of any number of waiting clients."""
 PART_PAGES: Final = 512
 _REPEATED_PAGES: Final = 1024
-"""If more pages of the earlier parts have changed, the pull begins again."""
+"""If more than this many of the pages that earlier parts have sent have changed since, the pull
+begins again instead of resending them."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
 """The size of a B-tree page's header, by its first byte. Every other page begins with the number of
 a page, so its first byte is 0 or 1 up to :data:`MAX_COPY_PAGES`."""
@@ -78,7 +80,8 @@ def read(outer: OuterFile, query: Callable[[str], list[Any]], progress: Progress
 
 
 def _next_numbers(outer: OuterFile, progress: Progress) -> tuple[list[int], Progress | None]:
-    """Return the pages of the next part, and the progress after it. That is None after the last."""
+    """Return the numbers of the pages in the next part, and the pull's progress after that part.
+    The progress is None if the part is the last one."""
     base = progress.base
     through = progress.through
     changed = trail.since(outer, progress.head) if through else set[int]()
@@ -89,7 +92,7 @@ def _next_numbers(outer: OuterFile, progress: Progress) -> tuple[list[int], Prog
         through = 0
         repeated = []
     touched = trail.since(outer, base)
-    # A client moves to a new head only together with a page.
+    # Send at least page 1, because a client adopts a new head only together with a page.
     wanted = range(1, outer.page_count + 1) if touched is None else sorted(touched or {1})
     start = bisect_right(wanted, through)
     end = start + (PART_PAGES if progress.through else FIRST_PART_PAGES)
@@ -100,15 +103,18 @@ def _next_numbers(outer: OuterFile, progress: Progress) -> tuple[list[int], Prog
 
 
 def _first_page(page: bytes, schema_hash: int) -> bytes:
-    """Put the file into WAL mode, and derive its schema cookie from the schema. After a restore,
-    another schema can get the same cookie, and the client's connections would keep the old one."""
+    """Return the first page as a client gets it: in WAL mode, and with a schema cookie that is
+    derived from ``schema_hash``. The stored cookie would not do, because after a restore a
+    different schema can get the same one, and the client's connections would keep the old
+    schema."""
     cookie = (schema_hash >> 2).to_bytes(4)
     return b"".join((page[:18], b"\2\2", page[20:40], cookie, page[44:]))
 
 
 def _scrubbed(number: int, page: bytes) -> bytes:
-    """Zero the unused space of a B-tree page. ``secure_delete`` clears what is deleted, but does
-    not promise that for rows that move. Their remains would outlive their deletion."""
+    """Return a page with its unused space zeroed, if it is a B-tree page. ``secure_delete`` clears
+    deleted rows, but does not promise to clear the old bytes of a row that has moved. The client
+    could read those even after the row was deleted."""
     header = 100 if number == 1 else 0
     kind, freeblock, cells, content = struct.unpack_from(">BHHH", page, header)
     if kind not in _HEADER_BYTES:
@@ -138,7 +144,8 @@ def _empty_file() -> bytes:
 
 
 class _View(File):
-    """The inner file, with changes that only the client gets."""
+    """A view of the tenant's database that keeps writes in memory. It is used to rewrite the schema
+    for a client without changing the replica."""
 
     def __init__(self, outer: OuterFile) -> None:
         self._outer = outer
@@ -159,8 +166,9 @@ class _View(File):
 
 
 def _adapt(view: _View, schema: list[_Definition]) -> None:
-    """Rewrite the definitions that Turso's client must not get. Each text keeps its length in
-    bytes, so SQLite overwrites it in place, and no other page changes."""
+    """Rewrite, in ``view``, the triggers and vector indexes that Turso's client cannot handle. Each
+    definition keeps its length in bytes, so SQLite overwrites it in place, and no other page
+    changes."""
     updates: list[tuple[bytes, int]] = []
     for rowid, kind, _, stored in schema:
         sql = (stored or b"").decode("latin-1")  # So each character is one byte.
@@ -177,8 +185,9 @@ def _adapt(view: _View, schema: list[_Definition]) -> None:
 
 
 def _without_body(sql: str) -> str:
-    """Make a table's trigger do nothing. The client compiles a write before it sends that to the
-    server, and fails if a trigger has SQL that its engine lacks."""
+    """Return a trigger's definition with a body that does nothing; INSTEAD OF triggers stay as they
+    are. Turso's client compiles a write before it sends it to the server, and fails if a trigger
+    has SQL that the client's engine lacks."""
     before = ""
     for begin, end in lexer.spans(sql):
         word = sql[begin:end].lower()

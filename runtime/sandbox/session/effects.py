@@ -36,12 +36,17 @@ from runtime.sandbox.session import tables
 from runtime.sandbox.session.tables import Row, Table, Unrecordable, Virtual
 
 _EVENTS: Final = 10_000
-"""The most changes that are noted. More would not fit into :data:`EFFECT_BYTES` anyway."""
+"""The maximum number of calls of the preupdate hook that are recorded for one request. More rows
+would not fit into :data:`EFFECT_BYTES` anyway."""
 _HELD_BYTES: Final = 16 << 20
-"""The most bytes of touched rows that are held, before and after the request together."""
-_FEW_BYTES: Final = 1 << 20
-"""If a request has written more, the size of each row is checked before it is read again."""
-_PLACE: Final = {apsw.SQLITE_INSERT: 0, apsw.SQLITE_UPDATE: 1, apsw.SQLITE_DELETE: 2}
+"""The maximum size in bytes of the changed rows that are kept in memory for one request, counting
+both their old and their new values."""
+_LARGE_WRITE_BYTES: Final = 1 << 20
+"""If a request has written more bytes of pages than this, the size of each changed row is checked
+against the memory limit before the row is read."""
+_COUNT_INDEX: Final = {apsw.SQLITE_INSERT: 0, apsw.SQLITE_UPDATE: 1, apsw.SQLITE_DELETE: 2}
+"""The index of each kind of change in a table's list of counts. :data:`_MOVED` is the index for the
+updates that change a row id."""
 _MOVED: Final = 3
 _OPS: Final = ("insert", "update", "delete")
 _FAULTS: Final = (apsw.Error, UnicodeDecodeError, MemoryError, LookupError)
@@ -49,18 +54,21 @@ _ROW_SHADOWS: Final = ("content", "docsize")
 """The shadow tables that have one row for each row of a full-text table. Either may be absent
 (https://sqlite.org/fts5.html, section 9)."""
 _ALTERING: Final = (apsw.SQLITE_ALTER_TABLE, apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_DROP_TRIGGER)
-"""The authorizer's actions that have the name of their table in the second argument."""
+"""The authorizer's actions that alter a table or its triggers. Their second argument is the table's
+name."""
 DROPPING: Final = (apsw.SQLITE_DROP_TABLE, apsw.SQLITE_DROP_VTABLE)
 """The authorizer's actions that drop the table in their first argument."""
 DEFINING: Final = frozenset((*_ALTERING, *DROPPING))
-"""The authorizer's actions that :meth:`Effects.authorized` needs."""
+"""The authorizer's actions that must be passed to :meth:`Effects.authorized`."""
 
 _Place = tuple[Any, ...]
-"""Where a row is stored: its row id, or its key in a table without row ids. See :func:`exact`."""
+"""The *place* of a row: its row id, or its primary key in a table without row ids. It has the form
+that :func:`exact` returns."""
 
 
 def to_json(value: Any) -> Any:
-    """Return a value in the form that an argument has in the HTTP API."""
+    """Convert a SQLite value to JSON as the HTTP API represents arguments: a blob or an infinite
+    number becomes a tagged object."""
     if type(value) is bytes:
         return {"base64": b2a_base64(value, newline=False).decode()}
     if type(value) is float and math.isinf(value):
@@ -69,7 +77,7 @@ def to_json(value: Any) -> Any:
 
 
 def from_json(value: Any) -> Any:
-    """Undo :func:`to_json`."""
+    """Convert the result of :func:`to_json` back to a SQLite value."""
     if type(value) is not dict:
         return value
     tagged = cast("dict[str, str]", value)
@@ -77,7 +85,8 @@ def from_json(value: Any) -> Any:
 
 
 def exact(values: Iterable[Any]) -> tuple[Any, ...]:
-    """Return a key for these values under which 1 and 1.0 differ, as they do in SQLite's files."""
+    """Return a dictionary key for these values that includes their types. So 1 and 1.0 differ, as
+    they do in SQLite's files, although Python finds them equal."""
     return tuple([(type(value), value) for value in values])
 
 
@@ -89,55 +98,65 @@ class _Event(NamedTuple):
     new_rowid: int
     old: tuple[Any, ...] | None
     new: tuple[Any, ...] | None
-    """This is noted only if the table may have no row ids, in which case it has the key."""
+    """The row's new values. They are recorded only if ``new_rowid`` is 0, as it always is in a
+    table without row ids, where they are needed for the row's key."""
 
 
 class _Touched(NamedTuple):
-    """What the events of one table say about its places."""
+    """The places (see :data:`_Place`) of one table that a request has touched, according to the
+    preupdate hook."""
 
     before: dict[_Place, Row | None]
-    """What each place had before its first event, or None if it was free."""
+    """The row that each place held before the request first touched it, or None if it held none."""
     vacated: set[_Place]
     """The places whose row was deleted, or was moved to another place."""
     inserted: set[_Place]
 
 
 class Effects:
-    """The changes of one connection since the last :meth:`take` or :meth:`clear`."""
+    """Collects the rows that one connection has changed since the last :meth:`take` or
+    :meth:`clear`."""
 
     def __init__(self, db: Any) -> None:
         self._db = db
-        self._known: dict[str, Table | Virtual | None] = {}
-        """What each table is, in the schema ``_age``."""
+        self._table_cache: dict[str, Table | Virtual | None] = {}
+        """A cache of the tables' definitions by name, which is valid for the schema that ``_age``
+        stands for. A shadow table maps to its virtual table, and a missing table to None."""
         self._age = -1
         self.clear()
 
     def clear(self) -> None:
         self._counts = defaultdict[str, list[int]](lambda: [0, 0, 0, 0])
         self._events = defaultdict[str, list[_Event]](list)
-        self._lost: set[str] = set()
-        """The tables of which some event is missing."""
+        self._unrecorded: set[str] = set()
+        """The tables for which some change was not recorded, so that only their counts are
+        known."""
         self._selected: set[str] = set()
-        """The tables for which :meth:`_select_old` has stood in for the hook."""
+        """The tables whose old rows were read by :meth:`_select_old`, because the preupdate hook
+        could not provide them."""
         self._targets: set[frozenset[str]] = set()
-        """See :meth:`has_written`."""
+        """For each statement that has changed rows, the tables that it has changed without a
+        trigger."""
         self._definitions: dict[str, str] | None = None
-        """The tables before the first statement that could change them."""
+        """The CREATE statement of each table before the first statement that could change the
+        schema. It is None if there was no such statement."""
         self._high_counters: set[tuple[Any, ...]] | None = None
-        """See :meth:`note_counters`."""
+        """The very high AUTOINCREMENT counters before the first write, if :meth:`note_counters` has
+        read them."""
         self._altered: set[str] = set()
         self._verbs: set[str] = set()
-        self._noted = self._held = 0
+        self._event_count = self._held_bytes = 0
         self._redefined = self._adds_column = self._large = False
         self._max_events = _EVENTS
         self._max_held = _HELD_BYTES
         self._max_bytes = EFFECT_BYTES
         self.reverts = ""
-        """See :attr:`Effect.reverts`."""
+        """The name of the earlier request that these changes undo completely, if any. It becomes
+        :attr:`Effect.reverts`."""
 
     def enlarge(self, rows: int, size: int) -> None:
-        """Record up to so many rows, and bytes of JSON, in the next effect. It must not be
-        logged."""
+        """Let the next effect have up to ``rows`` rows and ``size`` bytes of JSON. This is for dry
+        runs: such an effect may be too large for the Raft log, and must not be written to it."""
         self._max_events = max(_EVENTS, rows)
         self._max_held = max(_HELD_BYTES, 2 * size)
         self._max_bytes = size
@@ -145,7 +164,8 @@ class Effects:
     # What the connection reports.
 
     def will_define(self, statement: Statement) -> None:
-        """Prepare for a write that is no INSERT, UPDATE or DELETE. Raises apsw.Error."""
+        """Call this before a write other than INSERT, UPDATE or DELETE. It saves the tables'
+        definitions, so that :meth:`take` can tell how they have changed. Raises apsw.Error."""
         if self._definitions is None:
             self._definitions = tables.definitions(self._db)
         self._verbs.add(statement.verb)
@@ -153,8 +173,10 @@ class Effects:
         self._adds_column = words[5 if words[3] == "." else 3] == "add"
 
     def note_counters(self) -> None:
-        """Prepare a complete effect for a write. An INSERT can use up the ids of a table, even if
-        its row is ignored, and the preupdate hook does not report that. Raises apsw.Error."""
+        """Save the very high AUTOINCREMENT counters before a write of a dry run or under a row
+        limit, so that :meth:`take` can report those that it raises. An INSERT can use up a table's
+        ids even if its row is ignored, and the preupdate hook does not report that. Raises
+        apsw.Error."""
         if self._high_counters is None:
             self._high_counters = tables.high_counters(self._db)
 
@@ -165,8 +187,10 @@ class Effects:
         return before - {name.lower() for name in tables.definitions(self._db)}
 
     def authorized(self, action: int, first: str, second: str) -> None:
-        """Take a call of the authorizer with one of the actions :data:`DEFINING`."""
-        # Even if the statement is rolled back, some events may be of another definition.
+        """Record that a statement alters or drops a table, or changes its triggers. The arguments
+        are those of SQLite's authorizer, and ``action`` is one of :data:`DEFINING`."""
+        # This holds even if the statement is rolled back, because some recorded rows may have the
+        # columns of another definition of their table.
         self._redefined |= action == apsw.SQLITE_ALTER_TABLE or action in DROPPING
         if action != apsw.SQLITE_ALTER_TABLE or not self._adds_column:
             self._altered.add(first if action in DROPPING else second)
@@ -181,20 +205,22 @@ class Effects:
         This scans the table. Raises apsw.Error."""
         with suppress(apsw.SQLError):  # An FTS4 table without contents cannot be scanned.
             if rows := self._db.execute(f"SELECT count(*) FROM main.{quoted(name)}").get:
-                self._counts[name][_PLACE[apsw.SQLITE_DELETE]] += rows
+                self._counts[name][_COUNT_INDEX[apsw.SQLITE_DELETE]] += rows
 
     def note(self, change: Any) -> None:
-        """Take one call of the preupdate hook, for the main schema."""
+        """Record one changed row of the main schema, as the preupdate hook reports it."""
         table = change.table_name
         opcode = change.opcode
         counts = self._counts[table]
-        counts[_PLACE[opcode]] += 1
+        counts[_COUNT_INDEX[opcode]] += 1
         if opcode == apsw.SQLITE_UPDATE and change.rowid != change.rowid_new:
             counts[_MOVED] += 1
-        if self._noted >= self._max_events or self._held > self._max_held:
-            self._lost.add(table)
-        elif type(self._known.get(table)) is Virtual:
-            self._lost.add(table)  # Its rows are never shown, so they should not use up the limits.
+        if self._event_count >= self._max_events or self._held_bytes > self._max_held:
+            self._unrecorded.add(table)
+        elif type(self._table_cache.get(table)) is Virtual:
+            # An effect never lists the rows of a shadow table, so they should not use up the
+            # limits.
+            self._unrecorded.add(table)
         else:
             try:
                 try:
@@ -204,12 +230,12 @@ class Effects:
                     old = self._select_old(change)
                     new = None
             except _FAULTS:
-                self._lost.add(table)
+                self._unrecorded.add(table)
                 return
             self._events[table].append(_Event(opcode, change.rowid, change.rowid_new, old, new))
-            self._noted += 1
+            self._event_count += 1
             for row in (old, new):
-                self._held += sum([len(v) for v in row or () if type(v) in (str, bytes)])
+                self._held_bytes += sum([len(v) for v in row or () if type(v) in (str, bytes)])
 
     def _select_old(self, change: Any) -> tuple[Any, ...] | None:
         """Read the row that is about to change. apsw's hook has no values for a table with a
@@ -223,7 +249,7 @@ class Effects:
     # The effect.
 
     def take(self, age: int, *, schema_changed: bool, written_bytes: int, complete: bool) -> Effect:
-        """Return what has changed, and begin anew. No transaction may be open.
+        """Return the effect of all recorded changes, and clear them. No transaction may be open.
 
         Args:
             age: A number that changes whenever the schema may have changed.
@@ -234,9 +260,9 @@ class Effects:
                 has only the tables whose rows could not be counted.
         """
         if age != self._age:
-            self._known = {}
+            self._table_cache = {}
             self._age = age
-        self._large = written_bytes > _FEW_BYTES
+        self._large = written_bytes > _LARGE_WRITE_BYTES
         try:
             if self._high_counters is not None:
                 self._count_high_counters(self._high_counters)
@@ -251,7 +277,8 @@ class Effects:
             self.clear()
 
     def _effect(self, names: list[str], *, schema_changed: bool) -> Effect:
-        """Raises :class:`Unrecordable` if not even the tables can be listed."""
+        """Build the effect for the changed tables ``names``. Raises :class:`Unrecordable` if there
+        are too many tables to list, a name is too long, or the earlier schema is unknown."""
         effect = Effect(schema=schema_changed or "pragma header" in self._verbs)
         if not (names or effect.schema):
             return effect
@@ -264,20 +291,20 @@ class Effects:
         if len(listed) > EFFECT_TABLES or any(len(name) > EFFECT_NAME for name in listed):
             raise Unrecordable
         if self._redefined or "vacuum" in self._verbs:
-            self._lost.update(names)
+            self._unrecorded.update(names)
         changes = list[Row]()
-        left = self._max_bytes
+        bytes_left = self._max_bytes
         for name in names:
             of_table = self._add_table(effect, name)
             if not of_table:
                 continue
-            if (size := len(orjson.dumps(of_table))) > left:
+            if (size := len(orjson.dumps(of_table))) > bytes_left:
                 effect.reload.append(name)
                 effect.tables[name] = Counts(*self._counts[name])
             else:
-                changes, left = changes + of_table, left - size
+                changes, bytes_left = changes + of_table, bytes_left - size
         effect.direct = bool(effect.virtual) and any(
-            all(type(self._known.get(name)) is Virtual for name in target)
+            all(type(self._table_cache.get(name)) is Virtual for name in target)
             for target in self._targets
         )
         # With the deletes first, a consumer that applies these in order meets no duplicate key.
@@ -288,18 +315,19 @@ class Effects:
     def _count_high_counters(self, before: set[tuple[Any, ...]]) -> None:
         if raised := len(tables.high_counters(self._db) - before):
             counts = self._counts["sqlite_sequence"]
-            updated = _PLACE[apsw.SQLITE_UPDATE]
+            updated = _COUNT_INDEX[apsw.SQLITE_UPDATE]
             counts[updated] = max(counts[updated], raised)
-            self._lost.add("sqlite_sequence")
+            self._unrecorded.add("sqlite_sequence")
 
     def _count_virtual_rows(self, effect: Effect) -> None:
-        """The preupdate hook sees only the shadow tables of a virtual table. Those of a full-text
-        table show an update as a delete and an insert. Those of other modules give no counts."""
+        """Add the counts of changed rows of full-text tables to an effect. The preupdate hook sees
+        only their shadow tables, in which an update appears as a delete and an insert. The shadow
+        tables of other modules give no counts."""
         effect.reload += effect.indexes
         effect.indexes = []
         for name in effect.virtual:
             for shadow in (f"{name}_{ending}" for ending in _ROW_SHADOWS):
-                if shadow in self._counts and isinstance(self._known.get(shadow), Virtual):
+                if shadow in self._counts and isinstance(self._table_cache.get(shadow), Virtual):
                     effect.tables.setdefault(name, Counts(*self._counts[shadow]))
 
     def _compare_definitions(self, effect: Effect) -> None:
@@ -319,16 +347,17 @@ class Effects:
         effect.same_tables = before == after and not (vacuumed or self._redefined)
 
     def _add_table(self, effect: Effect, name: str) -> list[Row]:
-        """Add one table to the effect, and return its changes."""
+        """Add the counts of one table to the effect, and return its changed rows. If those were not
+        recorded, list the table in the effect instead, and return an empty list."""
         try:
-            if name not in self._known:
-                self._known[name] = tables.owner(self._db, name) or Table.of(self._db, name)
-            table = self._known[name]
+            if name not in self._table_cache:
+                self._table_cache[name] = tables.owner(self._db, name) or Table.of(self._db, name)
+            table = self._table_cache[name]
             if isinstance(table, Virtual):
                 listed = effect.indexes if table.is_index else effect.reload
                 listed += [] if table.name in listed else [table.name]
                 return []
-            if table is None or name in self._lost:
+            if table is None or name in self._unrecorded:
                 raise Unrecordable
             if name in self._selected and "_rowid_" in table.sql.lower():
                 raise Unrecordable  # A column may have that name.
@@ -350,8 +379,8 @@ class Effects:
         by = (table.rowid,) if table.rowid else table.key
         places = {place: [value for _, value in place] for place in touched.before}
         for values in places.values() if self._large else ():
-            self._held += table.size(self._db, by, values)
-            if self._held > self._max_held:
+            self._held_bytes += table.size(self._db, by, values)
+            if self._held_bytes > self._max_held:
                 raise Unrecordable
         after = {place: table.read(self._db, by, values) for place, values in places.items()}
         old_places = _places_by_key(table, touched.before)
@@ -409,7 +438,8 @@ def _old_row(table: Table, rowid: int, values: Sequence[Any]) -> Row:
 
 
 def _places_by_key(table: Table, rows: dict[_Place, Row | None]) -> dict[tuple[Any, ...], _Place]:
-    """Raises :class:`Unrecordable` if a key has NULL, which SQLite allows in several rows."""
+    """Map the primary key of each row to the row's place. Raises :class:`Unrecordable` if a key
+    contains NULL, because SQLite allows several rows with such a key."""
     places: dict[tuple[Any, ...], _Place] = {}
     for place, row in rows.items():
         if row is not None:
@@ -421,8 +451,9 @@ def _places_by_key(table: Table, rows: dict[_Place, Row | None]) -> dict[tuple[A
 
 
 def _change(table: Table, old: Row | None, new: Row | None) -> Row:
-    """Return the JSON of :class:`runtime.common.operations.changes.Change`. An update has only the
-    columns that differ, which may be none."""
+    """Describe the change from the row ``old`` to the row ``new`` as the JSON of a
+    :class:`runtime.common.operations.changes.Change`. An update lists only the columns that differ,
+    which may be none."""
     either = old or new
     assert either is not None
     key = {column: to_json(either[column]) for column in table.key}

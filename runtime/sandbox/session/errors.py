@@ -39,7 +39,8 @@ class Aborted(Failed):
 
 
 class NeedsLock(Exception):
-    """The statement writes, and may not do so now. Nothing of it has happened."""
+    """The statement would write, but the session does not hold the write lock or is read-only. The
+    statement has had no effect."""
 
 
 def no_room(error: NoRoom) -> Failure:

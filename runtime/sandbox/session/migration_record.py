@@ -1,9 +1,8 @@
 """Torpor's record of the migrations that a database has. Only this module changes it.
 
 The record is a table of the outer file, so no client sees it. It is replicated in the change set of
-its migration, and goes along with forks, restores and exports. A row's number and digest say that
-the database has the whole schema of that number, which is all that a request has to check.
-"""
+its migration, and goes along with forks, restores and exports. A row has a number and a digest only
+if the database also has all earlier migrations. So a request has to look for only one row."""
 
 from __future__ import annotations
 
@@ -16,11 +15,13 @@ from runtime.common.sql.plans import Migration, Plan
 
 
 def is_of(entry: AppliedMigration, migration: Migration) -> bool:
+    """Return whether an entry of the record is for this migration, by its name and checksum."""
     return (entry.name, entry.checksum) == (migration.name, migration.checksum)
 
 
 class MigrationRecord:
-    """The record as one connection sees it. Methods raise what those of ``outer`` raise."""
+    """A database's record of applied migrations, including the changes that one connection has not
+    replicated yet. Methods raise the errors of :class:`OuterFile`."""
 
     def __init__(self, outer: OuterFile) -> None:
         self._outer = outer
@@ -28,19 +29,20 @@ class MigrationRecord:
         """The whole record, if this connection has changed it and that is not replicated yet."""
 
     def read(self) -> dict[str, AppliedMigration]:
-        """The record by names."""
+        """Return the entries of the record, keyed by the names of their migrations."""
         entries = self._outer.migrations() if self.changed is None else self.changed
         return {entry.name: entry for entry in entries}
 
     def schema(self, digest: str) -> tuple[int, bool]:
-        """The highest number in the replicated record, and whether that has this digest."""
+        """Return the highest migration number in the replicated record, or 0, and whether any entry
+        of that record has ``digest``."""
         sql = "SELECT max(number), max(digest = ?) FROM migrations"
-        ((number, found),) = self._outer.query(sql, digest)
-        return number or 0, bool(found)
+        ((number, has_digest),) = self._outer.query(sql, digest)
+        return number or 0, bool(has_digest)
 
     def write(self, plan: Plan, added: dict[str, str]) -> None:
-        """Add migrations, number all as in ``plan``, and remove those that a squash has replaced.
-        Call this after their transaction has committed.
+        """Add migrations to the record, after their transaction has committed. This also renumbers
+        all entries as in ``plan``, and removes those that a squash has replaced.
 
         Args:
             plan: The database's plan.
@@ -54,12 +56,14 @@ class MigrationRecord:
             name = migration.name
             entry = entries.get(migration.name)
             if entry is not None and is_of(entry, migration):
-                how = entry.at, entry.applied_by
+                when_and_by = entry.at, entry.applied_by
             elif name in added:
-                how = now, added[name]
+                when_and_by = now, added[name]
             else:
                 complete = False
                 continue
-            place = (migration.number, migration.digest) if complete else (0, "")
-            record.append(AppliedMigration(name, migration.checksum, *place, *how))
+            number_and_digest = (migration.number, migration.digest) if complete else (0, "")
+            record.append(
+                AppliedMigration(name, migration.checksum, *number_and_digest, *when_and_by)
+            )
         self.changed = record

@@ -15,10 +15,11 @@ import apsw
 from runtime.common.sql.lexer import literal, quoted
 from runtime.sandbox.session.errors import Failed
 
-_SHOWN: Final = 80
-"""The most characters of a statement or a key in an error."""
+_QUOTED_CHARACTERS: Final = 80
+"""The maximum number of characters of a statement or a row's key that an error message quotes."""
 _REMEMBERED: Final = 10_000
-"""At most this many earlier orphans are remembered, so that an error does not name them."""
+"""The maximum number of orphans that a scan remembers. The first scan remembers the old ones, so
+that an error can name a new one."""
 
 
 class _Orphan(NamedTuple):
@@ -28,8 +29,9 @@ class _Orphan(NamedTuple):
 
 
 class Orphans:
-    """The rows that have no parent when this object is created. A database may have had such rows
-    for years, so only an increase is an error. All methods may raise apsw.Error."""
+    """Remembers the *orphans*, the rows that violate a foreign key, at the time of its creation, so
+    that :meth:`check` can find new ones. A database may have had orphans for years, so only an
+    increase is an error. All methods may raise apsw.Error."""
 
     def __init__(self, db: Any) -> None:
         self._db = db
@@ -59,8 +61,9 @@ class Orphans:
     def _find(
         self, known: set[_Orphan], dropped: Container[str]
     ) -> tuple[Counter[str], set[_Orphan]]:
-        """Return how many orphans each table has, and some of those that are not ``known``. A
-        foreign key that names no unique index is counted under SQLite's error."""
+        """Return how many orphans each table has, and some of those that are not ``known``. If
+        SQLite cannot check a table, as when a foreign key names no unique index, its error message
+        is counted in place of the table's name."""
         counts = Counter[str]()
         examples = set[_Orphan]()
         for name in _children(self._db):
@@ -108,4 +111,4 @@ def key_expression(db: Any, table: str, row: str = "") -> str:
 
 def abbreviated(text: str) -> str:
     """Truncate a statement or a key for an error message."""
-    return text if len(text) <= _SHOWN else f"{text[: _SHOWN - 1]}…"
+    return text if len(text) <= _QUOTED_CHARACTERS else f"{text[: _QUOTED_CHARACTERS - 1]}…"

@@ -26,22 +26,26 @@ DEFAULT_KIB: Final = 1000
 _REPEATED: Final = 256 // SAMPLE
 """The size is reconsidered after this many repeated misses in the sample, which stand for 1 MiB."""
 _BACKOFF: Final = 64 * _REPEATED
-"""So many more have to follow a request that the worker has not granted in full."""
+"""If the worker has granted less than was requested, this many additional repeated misses must
+occur before the next request."""
 _malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
 """The GNU C library keeps freed memory in the process until this function is called."""
 
 RequestCache = Callable[[int], int]
-"""Takes the bytes that a cache should have in all, and returns how many it may have."""
+"""A function that requests a page cache of the given total size from the worker, and returns the
+size that was granted. Both are in bytes."""
 
 
 class PageCache:
-    """The cache of the main database of ``db``, whose file counts its ``misses``."""
+    """Grows and shrinks SQLite's page cache for the main database of the connection ``db``.
+    ``misses`` is the sample of cache misses that the connection's file collects."""
 
     def __init__(self, db: Any, misses: Misses) -> None:
         self._db = db
         self._misses = misses
         self.request: RequestCache | None = None
-        """The cache grows only while this is set."""
+        """The function that requests a larger cache from the worker. While it is None, the cache
+        does not grow."""
         self.granted = 0
         """The bytes that the worker has granted since the last :meth:`shrink`."""
         self._setting: int | None = None
@@ -52,8 +56,9 @@ class PageCache:
         """Enlarge the cache if the misses call for it and the worker has room. Raises apsw.Error.
 
         The progress handler calls this, because the work of a statement is not known before it
-        runs. SQLite's documentation forbids statements there. But this pragma opens no transaction
-        and reads no page, and a function may run it between the same two instructions."""
+        runs. SQLite's documentation forbids statements there. But ``PRAGMA cache_size`` opens no
+        transaction and reads no page, and a user-defined function would be allowed to run it at the
+        same point of the statement."""
         misses = self._misses
         if misses.repeated < _REPEATED or self.request is None:
             return
@@ -77,8 +82,8 @@ class PageCache:
             self._resize(-(self.granted // 1024))
 
     def shrink(self) -> None:
-        """Return to the former size, give the memory back to the kernel, and forget the misses.
-        Raises apsw.Error, and what the reads and writes of the file raise."""
+        """Set the cache back to its size before :meth:`grow`, give the memory back to the kernel,
+        and forget the misses. Raises apsw.Error, and the errors of the file's reads and writes."""
         self._misses.clear()
         if self._setting is not None:
             self._db.cache_flush()  # SQLite would keep the pages that a transaction has changed.

@@ -1,7 +1,7 @@
 """Matches Hrana's arguments with the parameters of a statement.
 
-This belongs in the sandbox, because the seven characters ``?32766`` make a list of that length.
-"""
+This runs in the sandbox, and not in the worker, because a short statement can take much memory: the
+parameter ``?32766`` makes a list with 32,766 elements."""
 
 from __future__ import annotations
 
@@ -18,25 +18,27 @@ _HIGHEST: Final = 32_766
 
 
 def names(sql: str) -> list[str | None]:
-    """The name of each parameter by its number, as ``sqlite3_bind_parameter_name`` gives it."""
-    found: list[str | None] = []
+    """Return the names of a statement's parameters in the order of their numbers, as
+    ``sqlite3_bind_parameter_name`` gives them. A parameter without a name is None."""
+    by_number: list[str | None] = []
     known: set[str] = set()
     for name in lexer.parameters(sql):
         if name == "?":
-            found.append(None)
+            by_number.append(None)
         elif name[0] != "?":
             if name not in known:
-                found.append(name)
+                by_number.append(name)
                 known.add(name)
         elif 0 < (number := int(name[1:12])) <= _HIGHEST:
-            found += [None] * (number - len(found))
-            found[number - 1] = found[number - 1] or name
-    return found
+            by_number += [None] * (number - len(by_number))
+            by_number[number - 1] = by_number[number - 1] or name
+    return by_number
 
 
 def bound(statement: Statement) -> Statement:
-    """Return a Hrana statement with all its arguments by position. A name may lack its prefix, and
-    EXPLAIN needs no arguments. Raises :class:`Failed`."""
+    """Return a Hrana statement with all its arguments by position. The name of an argument may lack
+    the parameter's prefix (such as ``:``), and EXPLAIN needs no arguments. Raises
+    :class:`Failed`."""
     named = statement.named or {}
     explains = statement.verb == "explain"
     if not (named or explains):
@@ -44,10 +46,10 @@ def bound(statement: Statement) -> Statement:
     args = [*(statement.args or ())]
     unused = set(named)
     for n, name in enumerate(names(statement.sql)):
-        given = name and (name if name in named else name[1:])
-        if given in named:
-            args[n : n + 1] = [named[given]]
-            unused.discard(given)
+        argument_name = name and (name if name in named else name[1:])
+        if argument_name in named:
+            args[n : n + 1] = [named[argument_name]]
+            unused.discard(argument_name)
         elif n >= len(args):
             if not explains:
                 raise _mismatch(f"value for parameter {name or n + 1} not found")

@@ -1,8 +1,7 @@
 """What each pragma does in a session (https://sqlite.org/pragma.html).
 
-Reading a pragma always works. Setting one that is not listed here has no effect: those are about
-storage, which is the business of the node.
-"""
+Reading a pragma always works. Setting one that is not listed here has no effect: those configure
+storage, which the node manages."""
 
 from __future__ import annotations
 
@@ -20,31 +19,34 @@ INSPECTING: Final = _names(
     """table_info table_xinfo table_list index_list index_info index_xinfo foreign_key_list
     foreign_key_check integrity_check quick_check"""
 )
-"""These only read, whatever their argument is."""
+"""The pragmas that only read, even if they are given an argument."""
 _FOR_WRITES: Final = _names(
     """foreign_keys defer_foreign_keys recursive_triggers ignore_check_constraints
     legacy_alter_table"""
 )
 _FOR_ALL: Final = _names("case_sensitive_like query_only reverse_unordered_selects")
 SEMANTIC: Final = _FOR_WRITES | _FOR_ALL
-"""Switches of the connection that change what statements do. All but ``foreign_keys`` begin off."""
+"""The boolean pragmas that change what a connection's statements do. All are off by default, except
+``foreign_keys``, whose default is a setting of the database."""
 SETTINGS: Final = SEMANTIC | _names(
     """analysis_limit automatic_index busy_timeout cache_size cell_size_check synchronous
     trusted_schema"""
 )
-"""The pragmas that a session remembers."""
+"""The pragmas that a client can set, and whose values its session keeps from one request to the
+next."""
 IRREVERSIBLE: Final = _names("case_sensitive_like")
-"""Setting these back does not restore the connection. With any value, ``case_sensitive_like``
-registers a LIKE that is not deterministic, so a schema with LIKE in an index becomes malformed."""
+"""The pragmas after which a connection cannot be reused, because setting them back does not restore
+its behaviour. With any value, ``case_sensitive_like`` registers a LIKE that is not deterministic,
+so a schema with LIKE in an index becomes malformed."""
 ANSWERED: Final = {
     "journal_mode": "SELECT 'wal' AS journal_mode",
     "locking_mode": "SELECT 'normal' AS locking_mode",
     "wal_checkpoint": "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed",
 }
-"""The queries that replace these pragmas, with or without a value. They describe the replica's
-file."""
+"""Maps a pragma to the query that runs in its place, whether or not the pragma has a value. The
+constant results describe the replica's file, which is in WAL mode."""
 ACTIONS: Final = _names("optimize incremental_vacuum wal_checkpoint")
-"""These act although they have no value."""
+"""The pragmas that do something even without a value, unlike the others, which then only read."""
 FORBIDDEN: Final = _names("schema_version temp_store_directory data_store_directory")
 _HOW_TO_KEEP: Final = (
     "send it in the same request as the statements that need it (with libSQL's clients, use "
@@ -59,14 +61,15 @@ def is_on(value: str) -> bool:
 
 
 def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
-    """Return an error if a connection's last request ends with a pragma or a temporary object that
-    is meant for later requests. After a lost ``PRAGMA foreign_keys = OFF``, a DELETE would delete
-    child rows. ``foreign_keys`` is the database's default."""
+    """Return an error if a request ends by setting a pragma or creating a temporary object, which
+    can only be meant for later requests. Call this if the connection's state ends with the request,
+    so that either would be lost. For example, after a lost ``PRAGMA foreign_keys = OFF``, a DELETE
+    would delete child rows. ``foreign_keys`` is the database's default."""
     waiting = set(SEMANTIC)
     if request.form.hrana:
         # libSQL's server accepts this pragma on a stream that closes, and ORMs depend on that.
         waiting.remove("foreign_keys")
-    last = True
+    is_last = True
     for statement in reversed(request.statements):
         if statement.verb == "pragma":
             name, value = lexer.pragma(statement.sql)
@@ -81,14 +84,14 @@ def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
                     detail = f"PRAGMA {name} = {value} would be forgotten when this request ends"
                     return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
                 waiting.remove(name)
-        elif statement.verb == "create temp" and last:
+        elif statement.verb == "create temp" and is_last:
             detail = "a temporary object would be forgotten when this request ends"
             return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
         elif statement.verb not in lexer.CONTROL:
             if statement.verb in lexer.WRITES:
                 break
             waiting -= _FOR_ALL
-            last = False
+            is_last = False
     return None
 
 

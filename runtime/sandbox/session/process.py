@@ -1,8 +1,7 @@
 """The main loop of a sandbox that runs SQL: on one database, and one message at a time.
 
-It cannot open a file, so it requests the database's files from the worker, which passes read-only
-descriptors. It keeps its connection for the next request.
-"""
+The sandbox cannot open a file, so it requests the database's files from the worker, which passes
+read-only descriptors. It keeps its connection for the next request."""
 
 from __future__ import annotations
 
@@ -28,10 +27,12 @@ from runtime.sandbox.session.runner import Runner
 
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10
-"""A process that has grown by more is not kept, since it may never give that memory back."""
+"""If the peak memory of a sandbox has grown by more than this, the worker does not reuse the
+process, since it may never give that memory back."""
 _STUCK_S: Final = 0.05
-"""The kernel ends a process whose group of reads has taken this much CPU time. SQLite cannot be
-interrupted within one instruction, such as a regular expression."""
+"""A timer kills the sandbox if a group of quick reads takes this much CPU time. The usual deadline
+does not suffice, because SQLite cannot be interrupted within one instruction, such as matching a
+regular expression."""
 _WARM_UP: Final = (
     Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
     Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
@@ -128,8 +129,9 @@ def _serve(channel: socket.socket, limits: Limits, connect: type[Connection]) ->
 
 
 def main(limits: Limits, connect: type[Connection]) -> int:
-    """Run the fork server, whose children open databases with ``connect``. What it computes first,
-    its children need not compute again."""
+    """Run the fork server, whose children are the sandboxes and open databases with the class
+    ``connect``. It warms up and compiles the seccomp filter before it forks, so that the children
+    inherit that work."""
     _warm_up(limits, connect)
     if seccomp.available():
         seccomp.compiled(WITHOUT_PATHS)

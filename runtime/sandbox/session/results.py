@@ -1,8 +1,8 @@
 """Writes the rows of a statement as JSON, exactly as SQLite has given them.
 
-Bytes become ``{"base64": …}``, and infinity ``9e999``. A whole REAL keeps its point.
-This runs in the sandbox, so a large result costs the worker nothing but a copy.
-"""
+Bytes become ``{"base64": …}``, and infinity ``9e999``. A REAL without a fraction keeps its decimal
+point, as in ``1.0``. This runs in the sandbox, so a large result costs the worker nothing but a
+copy."""
 
 from __future__ import annotations
 
@@ -24,19 +24,22 @@ Description = tuple[tuple[str, str | None], ...]
 """The name and the declared type of each column."""
 
 PAGE_BYTES: Final = 4 << 20
-"""A page of a cursor ends after the rows with which it has this many bytes."""
+"""When a client fetches a result in pages, a page ends as soon as its JSON exceeds this many
+bytes."""
 _DESCRIPTIONS: Final = 32
-"""How many descriptions are cached. Few are needed, because a process serves only one database."""
+"""How many column descriptions have their JSON cached. Few are needed, because a process serves
+only one database."""
 _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _INFINITE: Final = {math.inf: orjson.Fragment(b"9e999"), -math.inf: orjson.Fragment(b"-9e999")}
-"""As in SQLite's own JSON. JavaScript and Python read these as infinity, so programs need no case
-for them. A parser that rejects them gives an error, never another value."""
+"""The JSON for infinite numbers, which is the same as SQLite's. JavaScript and Python read it as
+infinity, so programs need no special case. A parser that cannot represent it gives an error, never
+another value."""
 
 
 class Cursor:
-    """The rows of one statement, which SQLite computes as they are read. Only a cursor that is
-    ``compared`` can be used with :meth:`repeats`."""
+    """Reads the rows of one statement, which SQLite computes on demand, and encodes them as JSON.
+    If ``compared`` is set, it also hashes the rows, which :meth:`repeats` needs."""
 
     def __init__(self, cursor: Any, description: Description, form: Form, compared: bool) -> None:
         self._cursor = cursor
@@ -79,7 +82,8 @@ class Cursor:
         return b'%b,"rows":[%b],"count":%d%b' % (self._described, rows, count, more)
 
     def repeats(self, earlier: Cursor) -> bool:
-        """Whether this cursor gives the same rows as an earlier one, as far as that was read."""
+        """Read as many rows as ``earlier`` has read, and return whether both cursors have given the
+        same columns and rows."""
         for _ in self._chunks(max(0, earlier.count + earlier.done - self.count)):
             pass
         if self._hash is None or earlier._hash is None:
@@ -90,8 +94,8 @@ class Cursor:
         self._cursor.close(True)
 
     def _chunks(self, rows: int) -> Iterator[bytes]:
-        """Yield at most this many more rows, as elements of a JSON array. The number of rows in a
-        chunk adapts, so that chunks stay small in bytes."""
+        """Read at most ``rows`` more rows, and yield them in chunks of comma-separated JSON values.
+        The number of rows in a chunk adapts to their size, so that chunks stay small."""
         wanted = 2
         end = self.count + rows
         while not self.done and (wanted := min(wanted, end - self.count)):
@@ -112,7 +116,7 @@ class Cursor:
 
     def _json(self, rows: list[Any]) -> bytes:
         if self._form.hrana:
-            return orjson.dumps([[*map(_typed, row)] for row in rows])
+            return orjson.dumps([[*map(_hrana_value, row)] for row in rows])
         if self._form.big_integers_as_text:
             rows = [
                 [str(v) if type(v) is int and abs(v) > SAFE_INTEGER else v for v in r] for r in rows
@@ -120,7 +124,7 @@ class Cursor:
         written = self._dumps(rows)
         # orjson writes an infinite number as null.
         if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
-            return self._dumps([[*map(_spelled, row)] for row in rows])
+            return self._dumps([[*map(_with_json_infinity, row)] for row in rows])
         return written
 
     def _dumps(self, rows: list[Any]) -> bytes:
@@ -131,7 +135,8 @@ class Cursor:
 
 @lru_cache(_DESCRIPTIONS)
 def _columns_of(description: Description) -> tuple[list[str], bytes]:
-    """The names of the columns, and their names and types as members of a result."""
+    """Return the names of the columns, and the encoded members ``columns`` and ``types`` of a
+    result's JSON object."""
     names = [name for name, _ in description]
     types = [(declared or "").lower() for _, declared in description]
     return names, b'"columns":%b,"types":%b' % (orjson.dumps(names), orjson.dumps(types))
@@ -141,7 +146,7 @@ def _blob(value: bytes) -> dict[str, str]:
     return {"base64": b2a_base64(value, newline=False).decode()}
 
 
-def _typed(value: Any) -> dict[str, Any]:
+def _hrana_value(value: Any) -> dict[str, Any]:
     """Convert a value to Hrana's format. Base64 is not padded, because some clients reject
     padding."""
     if type(value) is str:
@@ -149,7 +154,7 @@ def _typed(value: Any) -> dict[str, Any]:
     if type(value) is int:
         return {"type": "integer", "value": str(value)}
     if type(value) is float:
-        return {"type": "float", "value": _spelled(value)}
+        return {"type": "float", "value": _with_json_infinity(value)}
     if value is None:
         return {"type": "null"}
     return {"type": "blob", "base64": _blob(value)["base64"].rstrip("=")}
@@ -157,10 +162,10 @@ def _typed(value: Any) -> dict[str, Any]:
 
 @lru_cache(_DESCRIPTIONS)
 def hrana_columns(description: Description) -> bytes:
-    """The member ``cols`` of a result in Hrana."""
+    """Return the encoded member ``cols`` of a JSON result in Hrana, libSQL's protocol."""
     columns = [{"name": name, "decltype": declared} for name, declared in description]
     return b'"cols":%b' % orjson.dumps(columns)
 
 
-def _spelled(value: Any) -> Any:
+def _with_json_infinity(value: Any) -> Any:
     return _INFINITE.get(value, value) if type(value) is float else value

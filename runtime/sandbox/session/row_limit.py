@@ -2,7 +2,8 @@
 
 Each transaction is checked by its own :class:`Effect`, once SQLite has committed it to the
 sandbox's copy of the pages. Nothing has been replicated by then, so a transaction that is over the
-limit is discarded. All dialects pass here, and triggers and cascades are counted.
+limit is discarded. The statements of all client protocols pass this check, and triggers and
+cascades are counted.
 
 See ``specs/design/history.md#dry-runs-and-row-limits``.
 """
@@ -20,8 +21,9 @@ _NO_SCHEMA: Final = "may not change the schema"
 
 
 def check(limit: int, effect: Effect) -> None:
-    """Raise :class:`Aborted` unless a transaction is within a limit of so many rows. The effect
-    must be a complete one; see :meth:`runtime.sandbox.session.effects.Effects.take`."""
+    """Raise :class:`Aborted` if a transaction has changed more than ``limit`` rows, the schema, or
+    anything whose rows cannot be counted. ``effect`` must come from
+    :meth:`runtime.sandbox.session.effects.Effects.take` with ``complete=True``."""
     if effect.schema:
         raise _over(limit, _NO_SCHEMA)
     # One row of sqlite_sequence can stop all inserts into a table, and no revert undoes that.
@@ -39,9 +41,9 @@ def check(limit: int, effect: Effect) -> None:
 
 
 def check_definition(limit: int, sql: str) -> None:
-    """Raise :class:`Aborted` if a statement creates a trigger or a virtual table. A temporary one
-    is no change of the schema, but could hide a write to a virtual table, whose rows are not
-    counted."""
+    """Raise :class:`Aborted` if the statement of a client with a row limit creates a trigger or a
+    virtual table. :func:`check` would miss a temporary one, which is no change of the schema, but
+    could hide a write to a virtual table, whose rows are not counted."""
     if not {"trigger", "virtual"}.isdisjoint(lexer.words(sql, 3)):
         raise _over(limit, _NO_SCHEMA)
 

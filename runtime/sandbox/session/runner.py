@@ -58,14 +58,20 @@ from runtime.sandbox.session.page_cache import RequestCache
 from runtime.sandbox.session.results import Cursor, hrana_columns
 
 GROUP_S: Final = 0.05
-"""After this long, no further request joins a batch."""
+"""Once the requests of a batch have run for this many seconds, no further request is added to
+it."""
 GROUP_BYTES: Final = 1 << 20
 """No further request joins a batch after this many bytes of written pages or of results."""
 GROUP_EFFECT_BYTES: Final = 128 << 10
-"""Nor does one after this many bytes of recorded rows. The change feed delivers a batch whole."""
+"""No further request joins a batch after this many bytes of recorded changed rows, because the
+change feed delivers a batch as a whole."""
 SLOW_S: Final = 0.25
-"""A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
+"""The time limit of a request that is not the first of its batch. If it takes longer, it is
+interrupted and later run again at the start of a batch, so that the requests before it need not
+wait for it."""
 _HISTORY_BYTES: Final = 16 << 20
+"""The maximum size of the statements that a transaction keeps for a replay. A transaction with more
+gets a conflict if it has to be replayed."""
 _CHANGED: Final = "another transaction has changed what this one has read: run it again"
 _TOO_MANY_COLUMNS: Final = "with the names of their columns, the results exceed gateway.max_result"
 _READ_ONLY: Final = "this statement writes, and this key or token has the scope read"
@@ -73,7 +79,8 @@ _TOO_OLD: Final = "the snapshot that this transaction was reading is too old: ru
 
 
 def _fatal(error: Exception) -> Failure:
-    """The client's error for an exception after which the connection is closed."""
+    """Return the error that the client gets for an unexpected exception, or for a lack of memory or
+    disk space. The connection is closed after such an error."""
     if isinstance(error, MemoryError):
         return NO_MEMORY
     if isinstance(error, NoRoom):
@@ -84,7 +91,8 @@ def _fatal(error: Exception) -> Failure:
 
 
 def _preview(effect: Effect, form: Form) -> bytes:
-    """Return the JSON of :attr:`Outcome.preview`."""
+    """Return the JSON that shows a client what its dry run would have changed
+    (:attr:`Outcome.preview`)."""
     tables = {
         name: RowCounts(counts.inserted, counts.updated, counts.deleted)
         for name, counts in effect.tables.items()
@@ -103,6 +111,9 @@ def _only_selects(request: Request) -> bool:
 
 
 class _NotYet(Exception):
+    """The replica is not at the position that the job needs. ``status`` is that of the reply:
+    ``behind``, or ``fenced`` if a newer writer has taken over."""
+
     def __init__(self, status: Status) -> None:
         self.status: Status = status
 
@@ -112,7 +123,8 @@ class _NeedsOwnBatch(Exception):
 
 
 class _Seen(Struct, frozen=True):
-    """A statement of a transaction without the write lock, and the result that its client got."""
+    """A statement that a transaction has run before it got the write lock, with the result that its
+    client got. It is kept so that it can be replayed on a newer snapshot."""
 
     statement: Statement
     form: Form
@@ -122,9 +134,11 @@ class _Seen(Struct, frozen=True):
 
 
 class Runner:
-    """``send_stage`` gets the stages of a large change set, before :meth:`run` returns its reply.
-    Without ``request_cache`` the page cache never grows. ``broken``: the connection must not be
-    used again."""
+    """Runs a worker's jobs on one connection.
+
+    ``send_stage`` is called with each part of a large change set, before :meth:`run` returns its
+    reply. ``request_cache`` requests memory from the worker, and without it the page cache never
+    grows. Once the attribute ``broken`` is set, the connection must not be used again."""
 
     def __init__(
         self,
@@ -141,14 +155,16 @@ class Runner:
         self._history: list[_Seen] = []
         self._history_bytes = 0
         self._suspended = False
-        """The transaction has been rolled back, and its history has to be repeated."""
+        """Whether the session's transaction was rolled back to move to a newer snapshot, so that
+        the statements in ``_history`` have to be replayed."""
         self._bytes_left = 0
         self.broken = False
 
     def run(self, job: SandboxJob, past: Sequence[int] = ()) -> Reply:
-        """Run the worker's requests, and return the reply. ``past`` has the files for
-        :attr:`SandboxJob.past`. If this raises :class:`FilesReplaced`, nothing has taken effect,
-        and the run has to be repeated on a new connection."""
+        """Run the worker's requests, and return the reply. ``past`` has the descriptors of the
+        earlier states that a revert compares (:attr:`SandboxJob.past`). If this raises
+        :class:`FilesReplaced`, nothing has taken effect, and the run has to be repeated on a new
+        connection."""
         cache = self._connection.cache
         cache.request = None if job.quick else self._request_cache
         reply = self._run(job, past)
@@ -166,8 +182,8 @@ class Runner:
             try:
                 self._connection.deadline = began + job.requests[0].seconds
                 if job.session:
-                    return self._step(job, outcomes[0])
-                return self._independent(job, began, outcomes)
+                    return self._run_step(job, outcomes[0])
+                return self._run_independent(job, began, outcomes)
             except FilesReplaced:
                 raise
             except _NotYet as not_yet:
@@ -217,7 +233,8 @@ class Runner:
         self.broken = self.broken or not self._connection.is_reusable
 
     def _shrink_cache(self) -> None:
-        """Shrink a cache that no statement has shrunk at its end, such as that of a cursor."""
+        """Shrink the page cache if it is still enlarged, as after a cursor that was not read to its
+        end."""
         if not self.broken:
             try:
                 self._connection.cache.shrink()
@@ -241,7 +258,10 @@ class Runner:
             cursor.close()
 
     def _position(self, job: SandboxJob) -> None:
-        """Move to the state that this run needs, and take the write lock if it brings that."""
+        """Move the connection to the replica's newest state, unless its transaction keeps its
+        snapshot, and make it writable if the job brings the write lock. A transaction that moves is
+        replayed. Raises :class:`_NotYet` if the replica is not at the position that the job
+        needs."""
         connection = self._connection
         file = connection.file
         if file.writable or (file.pinned and job.lock is None):
@@ -256,26 +276,26 @@ class Runner:
         if position.batches < job.batches:
             raise _NotYet("behind")
         if self._suspended:
-            self._repeat()
+            self._replay()
         file.writable = job.lock is not None
 
     # Requests without a session.
 
-    def _independent(self, job: SandboxJob, began: float, outcomes: list[Outcome]) -> Reply:
+    def _run_independent(self, job: SandboxJob, began: float, outcomes: list[Outcome]) -> Reply:
         connection = self._connection
         self._position(job)
         effects: list[Effect] = []
         if job.quick and len(job.requests) > 1 and all(map(_only_selects, job.requests)):
-            connection.adopt(None)  # some pragmas cannot be reset under the lock
+            connection.adopt(None)  # Reset the pragmas now, as some cannot be under the read lock.
             with connection.read_lock():
-                self._requests(job, began, outcomes, effects)
+                self._run_requests(job, began, outcomes, effects)
         else:
-            self._requests(job, began, outcomes, effects)
+            self._run_requests(job, began, outcomes, effects)
         changes = connection.change_set(self._send_stage)
         self.reset()
         return Reply("done", outcomes, changes, effects=effects if changes else [])
 
-    def _requests(
+    def _run_requests(
         self, job: SandboxJob, began: float, outcomes: list[Outcome], effects: list[Effect]
     ) -> None:
         connection = self._connection
@@ -290,29 +310,32 @@ class Runner:
                 outcomes.append(Outcome([]))
             if n or job.quick:
                 connection.deadline = min(began + request.seconds, now + SLOW_S)
-            self._request(request, outcomes[-1])
+            self._run_request(request, outcomes[-1])
             result_bytes += self._limits.result_bytes - self._bytes_left
             if connection.file.writable:
                 effects.append(connection.effect())
                 effect_bytes += len(effects[-1].rows)
-                # A revert finds these rows by comparing the states before and after the batch.
+                # A revert finds unrecorded rows by comparing the states before and after the batch,
+                # so such a request must be alone in its batch.
                 if effects[-1].unrecorded:
                     if n:
                         raise _NeedsOwnBatch
                     break
 
     def _is_full(self, seconds: float) -> bool:
-        """Whether a group that has run for so long takes no further request."""
+        """Return whether the group of requests that is running, and has taken ``seconds`` so far,
+        must not take another request."""
         connection = self._connection
         if seconds > GROUP_S or connection.file.written_bytes > GROUP_BYTES:
             return True
-        # CPU time needs a system call, and never passes faster than the clock.
+        # Reading the CPU time takes a system call. CPU time never passes faster than the clock, so
+        # it is read only once the clock has passed the limit.
         half = QUICK_S / 2
         return not connection.is_reusable or (
             seconds > half and time.thread_time() > connection.cpu_deadline - half
         )
 
-    def _request(self, request: Request, outcome: Outcome) -> None:
+    def _run_request(self, request: Request, outcome: Outcome) -> None:
         connection = self._connection
         if request.migration is not None and request.dry_run:
             connection.adopt(None)
@@ -334,7 +357,7 @@ class Runner:
                 # Only a session can keep a cursor, so more rows are an error here.
                 pages = request.fetch and statement is request.statements[-1]
                 limit = request.fetch if pages and statement.verb in lexer.READS else 0
-                outcome.results.append(self._statement(statement, request, limit))
+                outcome.results.append(self._run_statement(statement, request, limit))
             if connection.in_transaction:
                 raise Failed("sql-refused", "its transaction was left open, and is rolled back")
         except NeedsLock:
@@ -345,7 +368,7 @@ class Runner:
             outcome.error = error.failure
             outcome.left_no_transaction = not connection.in_transaction
         connection.rollback()
-        connection.check_row_limit()  # It forgets what was rolled back.
+        connection.check_row_limit()  # This discards the counts of rows that were rolled back.
         if connection.file.writable:
             self._check_script(outcome.error)
         outcome.state = connection.state()
@@ -354,8 +377,9 @@ class Runner:
             self._bytes_left -= len(outcome.preview)
 
     def _check_script(self, failure: Failure | None) -> None:
-        """Check the rebuilds that a request has made without a transaction. ``failure`` is the
-        error at which it has stopped, if any. Raises :class:`Aborted`."""
+        """Raise :class:`Aborted` if a request has rebuilt a table outside a transaction, and left
+        rows without their parent. ``failure`` is the error at which the request has stopped, if
+        any, and is then included in the message."""
         try:
             self._connection.check_rebuilds()
         except Aborted as error:
@@ -386,7 +410,7 @@ class Runner:
         in pages, so for them only its size in bytes is limited."""
         return sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
 
-    def _statement(
+    def _run_statement(
         self, statement: Statement, request: Request, fetch: int, *, page: bool = False
     ) -> Result:
         connection = self._connection
@@ -412,7 +436,7 @@ class Runner:
         self._bytes_left -= len(rows)
         if cursor is not None and not cursor.done:
             self._cursor = cursor
-        self._note(_Seen(statement, form, counts, cursor))
+        self._keep_for_replay(_Seen(statement, form, counts, cursor))
         if statement.verb == lexer.DESCRIBE:
             return Result(b"", rows)
         if form.hrana:
@@ -421,7 +445,7 @@ class Runner:
             )
             columns = hrana_columns(() if cursor is None else cursor.description)
             self._bytes_left -= len(columns)
-            if self._bytes_left < 0:  # the statement has run, so what it has written is discarded
+            if self._bytes_left < 0:  # The statement has run, so abort to discard its writes.
                 raise Aborted("too-large", _TOO_MANY_COLUMNS, limit="result")
             changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
             return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
@@ -431,8 +455,9 @@ class Runner:
 
     # The steps of a session.
 
-    def _step(self, job: SandboxJob, outcome: Outcome) -> Reply:
-        """Run statements until one fails, needs the write lock, or commits with it."""
+    def _run_step(self, job: SandboxJob, outcome: Outcome) -> Reply:
+        """Run one step of a session: its statements in order, until one fails, needs the write
+        lock, or ends a transaction that holds the lock."""
         connection = self._connection
         (request,) = job.requests
         if request.statements:
@@ -448,7 +473,7 @@ class Runner:
             for statement in request.statements:
                 pages = statement is request.statements[-1] and statement.verb in lexer.READS
                 fetch = request.fetch if pages else 0
-                outcome.results.append(self._in_session(statement, request, fetch))
+                outcome.results.append(self._run_in_session(statement, request, fetch))
                 if connection.file.writable and not connection.in_transaction:
                     break
         except NeedsLock:
@@ -463,21 +488,22 @@ class Runner:
             outcome.error = error.failure
         return self._reply("done", outcome)
 
-    def _in_session(self, statement: Statement, request: Request, fetch: int) -> Result:
+    def _run_in_session(self, statement: Statement, request: Request, fetch: int) -> Result:
         connection = self._connection
         while True:
             try:
-                return self._statement(statement, request, fetch, page=bool(fetch))
+                return self._run_statement(statement, request, fetch, page=bool(fetch))
             except Failed as error:
-                if error.failure.type == "sql-error":  # a program may act on such an error
-                    self._note(_Seen(statement, request.form, failure=error.failure))
+                # A program may act on an SQL error, so a replay has to give the same one.
+                if error.failure.type == "sql-error":
+                    self._keep_for_replay(_Seen(statement, request.form, failure=error.failure))
                 raise
             except ViewLost:
                 if connection.file.writable or time.monotonic() > connection.deadline:
                     raise
                 self._suspend()
                 connection.refresh()
-                self._repeat()
+                self._replay()
 
     def _next_page(self, fetch: int) -> Result:
         cursor, self._cursor = self._cursor, None
@@ -506,9 +532,9 @@ class Runner:
         reply.cursor = self._cursor is not None
         return reply
 
-    # Repeating the statements of a transaction.
+    # Replaying the statements of a transaction on a newer snapshot.
 
-    def _note(self, seen: _Seen) -> None:
+    def _keep_for_replay(self, seen: _Seen) -> None:
         connection = self._connection
         if not connection.in_transaction:
             self._history = []
@@ -521,14 +547,16 @@ class Runner:
         self._suspended = True
         self._connection.rollback()
 
-    def _repeat(self) -> None:
+    def _replay(self) -> None:
         """Replay the transaction's statements on the current snapshot. Raises :class:`Aborted`
         unless each gives the same result as before."""
         self._suspended = False
-        if self._history_bytes > _HISTORY_BYTES or not all(map(self._holds, self._history)):
+        if self._history_bytes > _HISTORY_BYTES or not all(
+            map(self._gives_same_result, self._history)
+        ):
             raise Aborted("conflict", _CHANGED, "SQLITE_BUSY_SNAPSHOT")
 
-    def _holds(self, seen: _Seen) -> bool:
+    def _gives_same_result(self, seen: _Seen) -> bool:
         connection = self._connection
         limits = self._limits
         cursor = None

@@ -1,4 +1,5 @@
-"""Reads the definitions of tables, as far as they say how rows are told apart."""
+"""Reads from the definitions of tables what effects and reverts need: their columns, and the keys
+that identify their rows."""
 
 from __future__ import annotations
 
@@ -12,7 +13,8 @@ from runtime.common.sql import lexer
 from runtime.common.sql.lexer import quoted
 
 VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
-"""Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
+"""Matches the names of the shadow tables in which sqlite-vec stores vectors. It does not declare
+them as shadow tables, so SQLite would not protect them from direct writes."""
 _EXTERNAL_CONTENT: Final = re.compile(
     r"""\bUSING\s+fts[45]\b.*[(,]\s*content\s*=\s*['"`\[]?[^\s'"`\],)]""",
     re.IGNORECASE | re.DOTALL,
@@ -27,24 +29,29 @@ Row = dict[str, Any]
 
 
 class Unrecordable(Exception):
-    """The rows of a table cannot be told apart."""
+    """The changed rows cannot be recorded, for example because they have no usable key, or because
+    they exceed a limit."""
 
 
 @frozen
 class Table:
-    """An ordinary table."""
+    """The definition of an ordinary table, as opposed to a virtual one."""
 
     name: str
     sql: str
-    """The statement that creates it."""
+    """The table's CREATE TABLE statement."""
     places: dict[str, int]
-    """The columns that are not generated, each with its place in a row of the preupdate hook."""
+    """Maps the name of each column that is not generated to its index in the rows that the
+    preupdate hook reports."""
     key: tuple[str, ...]
-    """The columns of its primary key. Without one, this is a name of its row id."""
+    """The columns of the table's primary key. If it has none, the only element is the name in
+    :attr:`rowid`."""
     rowid: str
-    """A name of its row id, or an empty string if it has none."""
+    """The name by which SQL can refer to the table's row id: the first of SQLite's three names that
+    no column has. It is empty for a WITHOUT ROWID table."""
     collations: dict[str, str]
-    """Those of the primary key's index, which may differ from those of its columns."""
+    """The collation of each column in the primary key's index, which may differ from the column's
+    own. It is empty if there is no such index, because the row id is the key."""
     reals: frozenset[str]
     """The columns that have the affinity REAL."""
 
@@ -56,9 +63,9 @@ class Table:
             f"SELECT name, sql FROM {schema}.sqlite_schema "
             "WHERE type = 'table' AND rootpage AND name = ? COLLATE NOCASE"
         )
-        if not (found := db.execute(find, (name,)).fetchall()):
+        if not (rows := db.execute(find, (name,)).fetchall()):
             return None
-        ((name, sql),) = found
+        ((name, sql),) = rows
 
         def pragma(which: str, of: str) -> list[tuple[Any, ...]]:
             return db.execute(f"PRAGMA {schema}.{which}({quoted(of)})").fetchall()
@@ -84,7 +91,8 @@ class Table:
 
     @property
     def has_separate_rowid(self) -> bool:
-        """Whether its rows have a row id that is not their key."""
+        """Whether the table has both a row id and a primary key that is not an alias of the row
+        id."""
         return bool(self.rowid and self.collations)
 
     @property
@@ -97,15 +105,16 @@ class Table:
         return [*dict.fromkeys((*self.key, *self.places))]
 
     def collate(self, column: str) -> str:
-        """Return the clause with which a column is compared as the primary key's index does it, so
-        that a key finds one row, and by that index."""
+        """Return the COLLATE clause with which the primary key's index compares a column, or an
+        empty string. A search with this clause can use that index, and finds at most one row for a
+        key."""
         return f" COLLATE {quoted(self.collations[column])}" if column in self.collations else ""
 
     def read(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> Row | None:
         """Return the row whose columns ``by`` have these values, or None if there is none."""
         columns = self.columns
-        found = self._select(db, map(quoted, columns), by, values)
-        return dict(zip(columns, found[0], strict=True)) if found else None
+        rows = self._select(db, map(quoted, columns), by, values)
+        return dict(zip(columns, rows[0], strict=True)) if rows else None
 
     def size(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> int:
         """Return about how many bytes :meth:`read` would return, without reading them."""
@@ -121,11 +130,12 @@ class Table:
 
 
 class Virtual(NamedTuple):
-    """The virtual table that keeps its contents in a shadow table."""
+    """The virtual table to which a shadow table belongs."""
 
     name: str
     is_index: bool
-    """It is a full-text index of another table, and has no rows of its own."""
+    """Whether it is a full-text index with external content: it indexes another table, and stores
+    no rows of its own."""
 
 
 def definitions(db: Any) -> dict[str, str]:

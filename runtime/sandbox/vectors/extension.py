@@ -10,7 +10,7 @@ import apsw
 
 
 def _library() -> str:
-    package = importlib.util.find_spec("sqlite_vec")  # importing it would load numpy
+    package = importlib.util.find_spec("sqlite_vec")  # Importing the package would load numpy.
     assert package is not None
     return str(Path(str(package.origin)).with_name("vec0.so"))
 
@@ -19,7 +19,7 @@ _LIBRARY: Final = _library()
 
 
 def load(db: Any) -> None:
-    """Give a connection sqlite-vec."""
+    """Load the sqlite-vec extension into a connection."""
     db.enable_load_extension(True)
     db.load_extension(_LIBRARY, "sqlite3_vec_init")
     db.enable_load_extension(False)

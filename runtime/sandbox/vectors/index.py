@@ -25,7 +25,9 @@ from runtime.common.sql.lexer import literal, quoted, unquoted
 from runtime.sandbox.vectors.values import MAX_DIMENSIONS, Format, Vector
 
 MARKER: Final = "libsql_vector_idx"
+"""The SQL function that marks an index as a vector index."""
 SEARCH: Final = "vector_top_k"
+"""The table-valued function that searches a vector index."""
 _COLUMN: Final = "column="
 _FORMATS: Final = {
     **Format.__members__,
@@ -37,9 +39,11 @@ _OPTION: Final = re.compile(
     r"|alpha=[0-9.e+-]+|(?:search_l|insert_l|max_neighbors)=0*[1-9][0-9]*",
     re.IGNORECASE,
 )
-"""libSQL's options. All but the metric tune its graph, and have no effect here."""
+"""Matches the options that libSQL accepts for a vector index. All but ``metric`` tune libSQL's
+graph, and have no effect here."""
 _ARGUMENTS: Final = 3
-"""The hidden columns of :data:`SEARCH`, which come before its column ``id``."""
+"""The number of arguments of :data:`SEARCH`. They are the hidden columns of its virtual table, and
+come before the column ``id``."""
 
 
 @frozen
@@ -49,13 +53,16 @@ class Definition:
     table: str
     column: str
     options: tuple[str, ...]
-    """The further arguments of :data:`MARKER`, without the column's type."""
+    """The arguments of :data:`MARKER` after the column, such as ``metric=l2``. The argument with
+    the column's type, which Torpor adds, is not among them."""
     head: str
-    """The text up to the last of those arguments."""
+    """The statement's text up to and including the last option, or the column if there is no
+    option."""
     tail: str
-    """The text from the parenthesis that closes the arguments."""
+    """The statement's text from the parenthesis that closes the arguments of :data:`MARKER` to its
+    end."""
     condition: str
-    """The expression after WHERE, or an empty string."""
+    """The WHERE condition of a partial index, or an empty string."""
 
     @classmethod
     def read(cls, sql: str) -> Definition | None:
@@ -69,7 +76,8 @@ class Definition:
         calls = [at for at, name in enumerate(names[:-1]) if (name, names[at + 1]) == (MARKER, "(")]
         if not calls:
             return None
-        call = last = calls[0] + 2  # its first argument, and its last
+        # These will be the indexes of the call's first and last argument.
+        call = last = calls[0] + 2
         options = list[str]()
         while (
             tokens[last + 1 : last + 2] == [","] and "".join(tokens[last + 2 : last + 3])[:1] == "'"
@@ -94,9 +102,9 @@ class Definition:
     def column_type(self, db: Any) -> str:
         """Return the declared type of the column. Raises :class:`apsw.SQLError`."""
         described = "SELECT type FROM pragma_table_xinfo(?, 'main') WHERE name = ? COLLATE NOCASE"
-        if not (found := db.execute(described, (self.table, self.column)).fetchall()):
+        if not (rows := db.execute(described, (self.table, self.column)).fetchall()):
             raise apsw.SQLError(f"no such column: {self.table}.{self.column}")
-        return found[0][0]
+        return rows[0][0]
 
     def key(self, db: Any) -> str:
         """Return the name by which ``vector_top_k`` identifies a row: that of the row id, or of the
@@ -122,8 +130,9 @@ def _error(text: str) -> apsw.SQLError:
 
 
 def as_stored(db: Any, sql: str) -> str:
-    """Return the statement to run for a client's CREATE statement. Only one that creates a vector
-    index is changed. Raises :class:`apsw.Error`."""
+    """Return the statement to run for a client's CREATE statement. A vector index, or its
+    placeholder from a dump, is validated and gets the column's type as a last argument. Any other
+    statement is returned unchanged. Raises :class:`apsw.Error`."""
     if (definition := Definition.read(_original(sql))) is None:
         return sql
     for option in definition.options:
@@ -159,13 +168,13 @@ def _original(sql: str) -> str:
 @lru_cache(16)
 def _shape(declared: str) -> tuple[Format, int]:
     """Return the format and the dimensions of a type such as ``F32_BLOB(3)``."""
-    found = _TYPE.fullmatch(declared.upper())
-    if found is None or found[1] not in _FORMATS or not 0 < int(found[2]) <= MAX_DIMENSIONS:
+    match = _TYPE.fullmatch(declared.upper())
+    if match is None or match[1] not in _FORMATS or not 0 < int(match[2]) <= MAX_DIMENSIONS:
         raise _error(f"unexpected vector column type: {declared}")
-    return _FORMATS[found[1]], int(found[2])
+    return _FORMATS[match[1]], int(match[2])
 
 
-def _check(value: Any, declared: str, doing: str) -> None:
+def _check(value: Any, declared: str, operation: str) -> None:
     """Raise :class:`apsw.SQLError` unless a value is a vector that fits a column's type."""
     vector = Vector.of(value)
     kind, dimensions = _shape(declared)
@@ -175,7 +184,7 @@ def _check(value: Any, declared: str, doing: str) -> None:
         detail = f"vector type differs from column type: {vector.format:d} != {kind:d}"
     else:
         return
-    raise apsw.SQLError(f"vector index({doing}): {detail}")
+    raise apsw.SQLError(f"vector index({operation}): {detail}")
 
 
 def _marker(value: Any, *options: Any) -> Any:
@@ -194,11 +203,11 @@ def _nearest(db: Any, name: Any, vector: Any, count: Any) -> list[Any]:
         raise apsw.SQLError(
             "vector index(search): third parameter (k) must be a non-negative integer"
         )
-    found = db.execute(
+    definitions = db.execute(
         "SELECT sql FROM main.sqlite_schema WHERE type = 'index' AND name = ? COLLATE NOCASE",
         (str(name).removeprefix("main."),),
     ).fetchall()
-    if (definition := Definition.read(found[0][0] or "") if found else None) is None:
+    if (definition := Definition.read(definitions[0][0] or "") if definitions else None) is None:
         raise apsw.SQLError(f"vector index(search): index not found: {name}")
     _check(vector, definition.column_type(db), "search")
     metric = "l2" if "metric=l2" in map(str.lower, definition.options) else "cos"
@@ -213,8 +222,8 @@ def _nearest(db: Any, name: Any, vector: Any, count: Any) -> list[Any]:
 
 
 class _Search:
-    """The module, the table and the cursor of :data:`SEARCH`, as apsw's virtual tables name their
-    methods. Each scan of the table gets an instance of its own."""
+    """Implements :data:`SEARCH` with apsw's interface for virtual tables. This one class serves as
+    the module, the table and the cursor, and each scan gets an instance of its own."""
 
     def __init__(self, db: Any) -> None:
         self._db = db
@@ -227,17 +236,19 @@ class _Search:
 
     def BestIndexObject(self, plan: Any) -> bool:
         """Accept only a plan that provides all three arguments."""
-        given = set[int]()
+        constrained = set[int]()
         usable = dict[int, int]()
         for at in range(plan.nConstraint):
             column = plan.get_aConstraint_iColumn(at)
             is_equality = plan.get_aConstraint_op(at) == apsw.SQLITE_INDEX_CONSTRAINT_EQ
             if is_equality and 0 <= column < _ARGUMENTS:
-                given.add(column)
+                constrained.add(column)
                 if plan.get_aConstraint_usable(at):
                     usable[column] = at
-        if len(given) < _ARGUMENTS:
-            raise apsw.SQLError(f"vector index(search): got {len(given)} parameters, expected 3")
+        if len(constrained) < _ARGUMENTS:
+            raise apsw.SQLError(
+                f"vector index(search): got {len(constrained)} parameters, expected 3"
+            )
         for column, at in usable.items():
             plan.set_aConstraintUsage_argvIndex(at, column + 1)
             plan.set_aConstraintUsage_omit(at, True)
@@ -251,7 +262,7 @@ class _Search:
         return _Search(self._db)
 
     def Filter(self, _number: int, _name: str | None, arguments: Sequence[Any]) -> None:
-        if arguments != self._arguments:  # a join may repeat the same search for each of its rows
+        if arguments != self._arguments:  # A join may repeat the same search for each of its rows.
             self._keys = _nearest(self._db, *arguments)
         self._arguments = arguments
         self._at = 0
@@ -276,7 +287,8 @@ class _Search:
 
 
 def add_functions(db: Any) -> None:
-    """Give a connection :data:`MARKER` and :data:`SEARCH`."""
+    """Register the function :data:`MARKER` and the table-valued function :data:`SEARCH` with a
+    connection."""
     db.create_scalar_function(MARKER, _marker, deterministic=True, flags=apsw.SQLITE_INNOCUOUS)
     db.create_module(
         SEARCH, _Search(db), use_bestindex_object=True, eponymous_only=True, read_only=True

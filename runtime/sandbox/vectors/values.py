@@ -45,7 +45,7 @@ class Format(IntEnum):
     as 32-bit floats, a zero, and the number of padding bytes."""
     FLOAT16 = 5
     FLOATB16 = 6
-    """The upper half of a 32-bit float."""
+    """Two bytes for each element, which are the upper half of a 32-bit float (bfloat16)."""
 
 
 _ELEMENT_BYTES: Final = {
@@ -67,7 +67,8 @@ _CONVERTERS: Final = {
 
 @frozen
 class Vector:
-    """A vector of a valid length. ``data`` is its blob without the byte that names the format."""
+    """A vector whose length has been validated. ``data`` is its blob, without the trailing byte
+    that names the format."""
 
     format: Format
     dimensions: int
@@ -75,8 +76,8 @@ class Vector:
 
     @classmethod
     def of(cls, value: Any, text_as: Format = Format.FLOAT32) -> Vector:
-        """Read an SQL value, which is a blob or a text such as ``[1, 2.5]``. Raises
-        :class:`apsw.SQLError`."""
+        """Parse a vector from an SQL value, which is a blob, or a text such as ``[1, 2.5]`` that
+        gets the format ``text_as``. Raises :class:`apsw.SQLError`."""
         if isinstance(value, bytes):
             return _from_blob(value)
         if isinstance(value, str):
@@ -139,7 +140,7 @@ def _from_blob(blob: bytes) -> Vector:
     return Vector(kind, dimensions, data)
 
 
-@lru_cache(2)  # a search compares one text with every row
+@lru_cache(2)  # A search compares the same text with every row, so it is parsed only once.
 def _from_text(text: str, kind: Format) -> Vector:
     text = text.translate(_WITHOUT_SPACES)
     inside, bracket, rest = text[1:].partition("]")
@@ -173,7 +174,7 @@ def _encoded(elements: Sequence[float], kind: Format) -> Vector:
             data = array("H", array("f", elements).tobytes())[1::2].tobytes()
         case Format.FLOAT1BIT:
             bits = sum(1 << at for at, element in enumerate(elements) if element > 0)
-            length = (count + 7) // 8 | 1  # odd, so that the whole blob's length is odd too
+            length = (count + 7) // 8 | 1  # The length is odd, so that the whole blob's is odd too.
             data = bits.to_bytes(length, "little") + bytes([8 * (length + 1) - count])
         case Format.FLOAT8:
             data = _quantized(elements)
@@ -181,7 +182,8 @@ def _encoded(elements: Sequence[float], kind: Format) -> Vector:
 
 
 def _quantized(elements: Sequence[float]) -> bytes:
-    """Return the data of a :attr:`Format.FLOAT8` vector, whose 256 levels span its elements."""
+    """Encode elements as the data of a :attr:`Format.FLOAT8` vector. Each is rounded to one of 256
+    evenly spaced levels between the smallest and the largest element."""
     shift = _single(min(elements, default=0.0))
     scale = _single(_single(_single(max(elements, default=0.0)) - shift) / 255)
     levels = [_single(_single(element - shift) / scale) if scale else 0.0 for element in elements]
@@ -204,8 +206,9 @@ def _extract(value: Any) -> str:
 
 
 def distance(metric: Metric, first: Any, second: Any) -> float | None:
-    """Return the distance between two SQL values. It is None if it is undefined, as the cosine
-    distance of a vector of zeros is. Raises :class:`apsw.SQLError`."""
+    """Return the distance between two vectors, which are given as SQL values. Returns None if the
+    distance is undefined, as the cosine distance of a vector of zeros is. Raises
+    :class:`apsw.SQLError`."""
     a = Vector.of(first)
     b = Vector.of(second)
     for what, of_a, of_b in (("type", a.format, b.format), ("length", a.dimensions, b.dimensions)):

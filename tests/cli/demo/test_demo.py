@@ -113,6 +113,14 @@ async def test_R61_demo_without_rqlited_gives_a_one_line_error(tmp_path: Path) -
     assert "/nowhere/rqlited" in text
 
 
+async def test_demo_rejects_a_directory_that_an_earlier_demo_has_used(tmp_path: Path) -> None:
+    (tmp_path / "node1" / "data").mkdir(parents=True)
+    process = await demo(tmp_path)
+    text = await printed(process)
+    assert await process.wait() == 2
+    assert text == f"torpor: {tmp_path} was used before; name a new directory\n"
+
+
 def test_make_run_does_not_list_the_packages_that_it_installs() -> None:
     plan = ["make", "--dry-run", "--always-make", "run"]
     commands = subprocess.check_output(plan, cwd=REPOSITORY, text=True).splitlines()

@@ -261,7 +261,7 @@ WRONG = [
         "security:\n  api_keys:\n    - application: shop",
         3,
         "security.api_keys",
-        "exactly the entries",
+        "must have the entries",
     ),
     (
         f'security:\n  api_keys:\n    - application: "../etc"\n      sha256: "{DIGEST}"',
@@ -531,17 +531,17 @@ def test_R36_api_keys_and_jwt_issuers_are_parsed_and_validated(tmp_path: Path) -
         ),
         (
             "api_keys: [{application: shop}]",
-            "an API key has exactly the entries application, sha256; scope may be there",
+            "an API key must have the entries application, sha256, and may have scope",
         ),
         ("jwt: [{algorithm: none, key_file: k, audience: a}]", '"none" is not one of EdDSA, HS256'),
         (
             "jwt: [{algorithm: RS256, key_file: k, audience: a}]",
             '"RS256" is not one of EdDSA, HS256',
         ),
-        ("jwt: [{algorithm: HS256, key_file: k}]", "an issuer of tokens has exactly the entries"),
+        ("jwt: [{algorithm: HS256, key_file: k}]", "an issuer of tokens must have the entries"),
         (
             "jwt: [{algorithm: HS256, secret: k, audience: a}]",
-            "an issuer of tokens has exactly the entries",
+            "an issuer of tokens must have the entries",
         ),
         (
             'jwt: [{algorithm: HS256, key_file: k, audience: ""}]',

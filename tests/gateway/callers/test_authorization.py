@@ -169,8 +169,11 @@ async def routes() -> set[str]:
     """All routes that a client can reach. The static files of a directory count as one."""
     log = Log("error", 0)
     gateway = Components(WorkerConfig({}), lambda _frame: None, log, Storage(), KnownSets()).gateway
-    found = {f"{method} {path}" for method, path in gateway._at}
-    found |= {re.sub("^(GET /(docs|console)/).*", r"\1*", f"GET {path}") for path in gateway._open}
+    found = {f"{method} {path}" for method, path in gateway._handlers_by_route}
+    found |= {
+        re.sub("^(GET /(docs|console)/).*", r"\1*", f"GET {path}")
+        for path in gateway._keyless_handlers
+    }
     for route in gateway._platform._router.routes:
         assert isinstance(route, Route)
         found |= {f"{method} {route.path}" for method in route.methods or ()}

@@ -116,7 +116,7 @@ def test_pipelined_requests_are_answered_in_order() -> None:
         assert [response[-1:] for response in answers] == [b"1", b"2", b"3"]
 
 
-@pytest.mark.parametrize("size", [10, connection_module._BUFFERED + 1])
+@pytest.mark.parametrize("size", [10, connection_module._BUFFER_BYTES + 1])
 def test_request_is_cancelled_if_its_client_leaves_after_a_body_of_any_size(size: int) -> None:
     """The last byte of the larger body fills the buffer, which pauses the socket's reading."""
     has_body, is_cancelled = threading.Event(), threading.Event()

@@ -85,7 +85,7 @@ def test_oldest_pending_connection_of_the_busiest_address_is_evicted() -> None:
     pending, gone = Pending(), list[str]()
 
     def hold(address: str, name: str) -> object:
-        held = pending.one(address, lambda: gone.append(name))
+        held = pending.track(address, lambda: gone.append(name))
         held.__enter__()
         return held
 
@@ -93,7 +93,7 @@ def test_oldest_pending_connection_of_the_busiest_address_is_evicted() -> None:
     kept += [hold("crowd", f"crowd {number}") for number in range(bounds.PENDING + 1)]
     assert gone == ["crowd 0", "crowd 1"]
     assert len(pending) == bounds.PENDING
-    with pending.one("new", lambda: gone.append("new")):
+    with pending.track("new", lambda: gone.append("new")):
         assert gone[2:] == ["crowd 2"]
     assert len(pending) == bounds.PENDING - 1
     kept.clear()

@@ -49,7 +49,7 @@ def test_R69_changes_on_both_sides_of_a_partition_are_merged_limit_by_limit() ->
     world = formed()
     world.partition("p1")
     world.run(5 * SECOND)
-    assert "once they are back: p2, p3" in limit(world, "p1", size=9, rate=5).detail
+    assert "when they are back: p2, p3" in limit(world, "p1", size=9, rate=5).detail
     limit(world, "p2", rate=6)
     limit(world, "p2", rate=7, databases=2)
     world.cut.clear()

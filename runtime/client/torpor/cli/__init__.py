@@ -10,10 +10,10 @@ Start with ``main``, which collects the commands. Most are in a file whose name 
   cluster and the key from them. ``profiles`` has the saved logins.
 - ``admin`` sends one of the ``operations`` through ``rpc`` to a node's control socket, or through
   ``remote`` to a gateway.
-- ``target`` is a command's database, and ``errors`` has the exit codes.
+- ``target`` names the databases on which a command works, and ``errors`` has the exit codes.
 - ``output`` and ``screen`` print text and tables, and escape them. ``webhooks`` posts changes.
 - ``session`` is the SQL shell, ``statements`` splits its input, and ``results`` prints its rows.
 - ``transfers`` exports a database, and ``progress`` draws progress bars.
-- ``files`` syncs what the commands write.
+- ``files`` syncs directories, so that the files that commands write survive a power cut.
 - ``mcp_server`` has the tools of ``torpor mcp``.
 """

@@ -3,7 +3,7 @@
 A request goes through the control socket of a node on this machine, or else to the management API
 of a gateway.
 
-Every command loads this file. So it loads other code only where that is used.
+Every command loads this file, so slow imports are deferred to the functions that need them.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ if TYPE_CHECKING:
     from torpor.cli.remote import Gateways
 
 Answered = Any
-"""The node's answer, decoded from JSON."""
+"""A node's response to an operation, decoded from JSON."""
 
 
 class Admin:
-    """A command's global options, and the cluster that they select. A failed request ends the
-    command."""
+    """Holds a command's global options, sends its requests to the cluster that they select, and
+    prints its results. A request that fails raises an exception that ends the command."""
 
     def __init__(self) -> None:
         self.options = Options()
@@ -46,12 +46,14 @@ class Admin:
 
     @cached_property
     def cluster(self) -> Local | Remote:
-        """The cluster of all requests of this command. Raises ClickException."""
+        """The cluster to which all requests of this command go, as the options and the environment
+        select it. Raises ClickException if the choice is ambiguous."""
         return resolve(self.options)
 
     @cached_property
     def gateways(self) -> Gateways:
-        """The gateways of :attr:`cluster`, and the key for them. Raises :class:`Unusable`."""
+        """The gateways of :attr:`cluster`, with the API key to send to them. Raises
+        :class:`Unusable`."""
         from torpor.cli import remote
 
         if isinstance(self.cluster, Remote):
@@ -69,9 +71,10 @@ class Admin:
         return self.cluster.data_dir
 
     def request(self, do: str, **arguments: object) -> Answered:
-        """Run the operation ``do``, in the same way as :func:`torpor.cli.rpc.request`. Raises
-        :class:`Failed`."""
-        # The control socket checks no key, so it would ignore the limits of one that was typed.
+        """Run the management operation named ``do`` on the selected cluster, and return the decoded
+        response. The arguments are as in :func:`torpor.cli.rpc.request`. Raises :class:`Failed`."""
+        # The control socket checks no key, so it would ignore the restrictions of a key that the
+        # user has given. Such a request goes through the gateway instead.
         with_key = self.options.key or self.options.key_file
         if isinstance(self.cluster, Remote) or (with_key and not OPERATIONS[do].only_on_node):
             return self.gateways.request(do, arguments)
@@ -90,23 +93,24 @@ class Admin:
         echo(f"On {self.cluster}:", err=True)
 
     def confirm(self, question: str, *, yes: bool) -> None:
-        """Name the cluster. Then, unless ``yes`` is true, prompt the user, and end the command if
-        the user declines."""
+        """Print which cluster is about to be changed. Then, unless ``yes`` is true, ask the user
+        ``question``, and end the command if the user declines."""
         self.name_cluster()
         if not yes:
             click.confirm(question, abort=True, err=True)
 
     def command_line(self, *words: str) -> str:
-        """Return a command for the user to paste. It has the options that have selected this
-        command's cluster, but never a key."""
-        typed: list[str] = []
+        """Return a ``torpor`` command line with these words, for the user to paste. It repeats the
+        options that have selected the current cluster, but never includes a key."""
+        selecting_options: list[str] = []
         for name in ("url", "profile", "data_dir", "config", "key_file"):
             if value := getattr(self.options, name):
-                typed += [f"--{name.replace('_', '-')}", str(value)]
-        return shlex.join(["torpor", *typed, *words])
+                selecting_options += [f"--{name.replace('_', '-')}", str(value)]
+        return shlex.join(["torpor", *selecting_options, *words])
 
     def show(self, answer: Answered, *tables: Table | str) -> None:
-        """Print the answer as JSON if that is wanted, otherwise the tables."""
+        """With ``--json``, print ``answer`` as JSON. Otherwise print the ``tables``, each of which
+        is a table or a line of text."""
         if self.as_json:
             echo(json.dumps(answer, indent=2))
             return
@@ -137,8 +141,9 @@ def seconds_of(option: str, text: str, least: float, most: float, otherwise: str
 
 
 def max_size_of(text: str, otherwise: str) -> int:
-    """Parse the value of ``--max-size``, and return it in bytes. Errors and ``otherwise`` are as in
-    :func:`seconds_of`."""
+    """Parse the value of ``--max-size``, and return it in bytes. Raises ``click.BadParameter``
+    unless it is a size from 1 MiB to 1 PiB. ``otherwise`` is appended to that error, to name the
+    other values that the option accepts."""
     size = units.size(text)
     if size is None:
         raise click.BadParameter(f'"{text}" is not a size (write 100MiB or 2GiB){otherwise}')
@@ -148,6 +153,7 @@ def max_size_of(text: str, otherwise: str) -> int:
 
 
 def name_of(database: str) -> dict[str, str]:
+    """Split ``APP/NAME`` into the arguments ``app`` and ``name`` of an operation."""
     app, slash, name = database.partition("/")
     if not slash:
         raise click.UsageError(f"{database!r} is not APP/NAME, as torpor databases shows them")

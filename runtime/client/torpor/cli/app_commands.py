@@ -1,4 +1,5 @@
-"""``torpor app``: limits for single applications, which every node knows (R69)."""
+"""``torpor app``: sets and lists the limits of individual applications. A limit applies on all
+nodes (R69)."""
 
 from __future__ import annotations
 
@@ -11,17 +12,23 @@ from torpor.cli.admin import Admin, max_size_of, new_table, pass_admin
 from torpor.units import format_size
 
 _WORDS = {"none": 0, "default": -1}
+"""The words that may be given in place of a limit, and the values that stand for them in a
+request."""
 
 
-def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+def _parse_size(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> int | None:
     if text is None or text in _WORDS:
         return _WORDS.get(text or "")
     return max_size_of(text, ", or none, or default")
 
 
-def _count(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
-    """Parse the value of a limit's option. 0 is rejected, because some users would mean no limit by
-    it, and others that nothing is allowed."""
+def _parse_count(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> int | None:
+    """Parse the value of ``--max-databases`` or ``--max-rate``. 0 is rejected as ambiguous: it
+    could mean that there is no limit, or that nothing is allowed."""
     if text is None or text in _WORDS:
         return None if text is None else _WORDS["default"]
     if not re.fullmatch(r"[1-9][0-9]{0,8}", text):
@@ -31,7 +38,7 @@ def _count(_context: click.Context, _parameter: click.Parameter, text: str | Non
 
 @click.group()
 def app() -> None:
-    """Limits for single applications, which every node knows."""
+    """Set and list the limits of individual applications. They apply on all nodes."""
 
 
 @app.command("set")
@@ -40,7 +47,7 @@ def app() -> None:
     "--max-size",
     "size",
     metavar="5GiB",
-    callback=_bytes,
+    callback=_parse_size,
     help="The maximum total size of its databases, `none`, or `default` for "
     "database.max_size_per_app.",
 )
@@ -48,24 +55,25 @@ def app() -> None:
     "--max-databases",
     "databases",
     metavar="100",
-    callback=_count,
+    callback=_parse_count,
     help="The maximum number of its databases, or `none`.",
 )
 @click.option(
     "--max-rate",
     "rate",
     metavar="200",
-    callback=_count,
+    callback=_parse_count,
     help="How many of its requests each gateway worker accepts in a second, or `none`.",
 )
 @pass_admin
-def set_(admin: Admin, name: str, **wanted: int | None) -> None:
-    """Change the limits of one application. Those that are not named stay. Its databases keep all
-    their rows. After an hour, a lower size may delete its dropped ones early."""
-    chosen = {limit: value for limit, value in wanted.items() if value is not None}
-    if not chosen:
+def set_(admin: Admin, name: str, **limits: int | None) -> None:
+    """Change the limits of one application. Limits that you do not name stay as they are. Its
+    databases keep all their rows. An hour after the size is lowered, its dropped databases may be
+    deleted earlier than usual."""
+    changes = {limit: value for limit, value in limits.items() if value is not None}
+    if not changes:
         raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")
-    answer = admin.request("app set", app=name, **chosen)
+    answer = admin.request("app set", app=name, **changes)
     admin.show(answer, answer["detail"])
 
 
@@ -79,14 +87,16 @@ def list_apps(admin: Admin) -> None:
         table.add_row(
             application["app"],
             str(application["databases"]),
-            _limit(application["max_databases"], str),
-            _limit(application["max_size"], format_size, unset="default"),
-            _limit(application["max_rate"], "{}/s".format),
+            _format_limit(application["max_databases"], str),
+            _format_limit(application["max_size"], format_size, unset="default"),
+            _format_limit(application["max_rate"], "{}/s".format),
         )
     admin.show(answer, table)
 
 
-def _limit(value: int | None, written: Callable[[int], str], unset: str = "none") -> str:
+def _format_limit(
+    value: int | None, format_value: Callable[[int], str], unset: str = "none"
+) -> str:
     if value is None:
         return unset
-    return written(value) if value else "none"
+    return format_value(value) if value else "none"

@@ -1,4 +1,4 @@
-"""``torpor audit``: who has changed or accessed what (R70)."""
+"""``torpor audit``: prints the audit log, which records who has changed or accessed what (R70)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from torpor.cli.admin import Admin, new_table, pass_admin
     type=click.IntRange(1),
     default=50,
     show_default=True,
-    help="The most entries to list.",
+    help="The maximum number of entries to list.",
 )
 @pass_admin
 def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None:
@@ -38,14 +38,14 @@ def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None
     for entry in entries:
         # Print the values as JSON, because a caller chooses them, and they must not control the
         # terminal.
-        given = (f"{name}={json.dumps(value)}" for name, value in entry["arguments"].items())
+        arguments = (f"{name}={json.dumps(value)}" for name, value in entry["arguments"].items())
         table.add_row(
             f"{datetime.fromtimestamp(entry['time'], UTC):%Y-%m-%d %H:%M:%S}",
             entry["node"],
             entry["key"] or "-",
             entry["address"] or "-",
             json.dumps(entry["app"])[1:-1] or "-",
-            " ".join([entry["operation"], *given]),
+            " ".join([entry["operation"], *arguments]),
             entry["outcome"] + (f" ({entry['count']} times)" if entry["count"] > 1 else ""),
         )
     gaps = [

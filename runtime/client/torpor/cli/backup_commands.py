@@ -1,4 +1,5 @@
-"""``torpor backup``: accepts that the cluster has no backup."""
+"""``torpor backup waive``: lets an operator accept that the cluster has no backup, which stops the
+warnings about that."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ from torpor.cli.admin import Admin, pass_admin
 
 @click.group()
 def backup() -> None:
-    """The cluster's continuous backup to a bucket. torpor status shows its state."""
+    """Manage the cluster's continuous backup to a bucket. torpor status shows its state."""
 
 
 @backup.command()
@@ -17,6 +18,6 @@ def backup() -> None:
 @pass_admin
 def waive(admin: Admin, *, undo: bool) -> None:
     """Accept that this cluster has no backup, so that the status and the alerts stop reporting it.
-    This holds for all nodes, until one of them gets a bucket."""
+    This applies to all nodes, until one of them is configured with a bucket."""
     answer = admin.request("backup waive", undo=undo)
     admin.show(answer, answer["detail"])

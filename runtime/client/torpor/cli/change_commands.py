@@ -1,4 +1,5 @@
-"""Commands for changed rows: ``revert`` and ``changes``."""
+"""The commands ``torpor revert``, which undoes one write, and ``torpor changes``, which prints or
+posts the rows that writes have changed."""
 
 from __future__ import annotations
 
@@ -26,7 +27,8 @@ from torpor.cli.webhooks import SECRET
 
 _PROGRESS_S: Final = 1.0
 _SAVE_S: Final = 1.0
-"""The cursors are saved at most this often, and at the end."""
+"""The minimum number of seconds between two saves of the ``--cursors`` file. It is also saved when
+the command ends."""
 
 
 @click.command()
@@ -41,7 +43,7 @@ _SAVE_S: Final = 1.0
 @click.option(
     "--skip-conflicts",
     is_flag=True,
-    help="Leave out the rows that later writes are in the way of, and list them.",
+    help="Leave out the rows that conflict with later writes, and list them.",
 )
 @click.option("--dry-run", is_flag=True, help="Show the result, but change nothing.")
 @click.option("--yes", is_flag=True, help="Do not prompt.")
@@ -56,8 +58,9 @@ def revert(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Undo the one write at a POSITION of the history, and keep all later ones. If one of them is
-    in the way, say how, and change nothing. The key needs the scope admin."""
+    """Undo the write at POSITION in a database's history, and keep all later writes. If a later
+    write conflicts with that, report the conflict and change nothing. The key needs the scope
+    admin."""
     where = target(database, admin)
     with where.opened() as handle:
         written = handle.written_rows(position, request=request, timeout=LATE_S)
@@ -75,46 +78,51 @@ def revert(
                 )
 
         if dry_run:
-            done = run(dry_run=True)
+            reverted = run(dry_run=True)
         else:
             question = "" if yes else f"{_summary(run(dry_run=True), 'can be')}. Put them back?"
             admin.confirm(question, yes=yes)
-            done = run(dry_run=False)
-    result = attrs.asdict(done, recurse=False) | {
+            reverted = run(dry_run=False)
+    result = attrs.asdict(reverted, recurse=False) | {
         "dry_run": dry_run,
         "changes": [*map(members, written.changes)],
-        "skipped": [members(row.change) | {"cause": row.cause} for row in done.skipped],
+        "skipped": [members(row.change) | {"cause": row.cause} for row in reverted.skipped],
     }
-    left_out = changed_rows.shown_skipped(done.skipped) if done.skipped else []
-    admin.show(result, *left_out, f"{database}: {_summary(done, 'can be' if dry_run else 'were')}")
+    left_out = changed_rows.shown_skipped(reverted.skipped) if reverted.skipped else []
+    admin.show(
+        result, *left_out, f"{database}: {_summary(reverted, 'can be' if dry_run else 'were')}"
+    )
 
 
-def _summary(done: Reverted, verb: str) -> str:
-    parts = [f"{done.rows} rows {verb} put back"]
-    if done.virtual_tables:
-        parts.append(f"with the changes of {', '.join(map(line, done.virtual_tables))}")
-    if done.renumbered:
-        parts.append(f"{done.renumbered} of them with a new rowid, because later rows have theirs")
-    if done.skipped_rows:
-        parts.append(f"and {done.skipped_rows} are left out")
+def _summary(reverted: Reverted, verb: str) -> str:
+    parts = [f"{reverted.rows} rows {verb} put back"]
+    if reverted.virtual_tables:
+        parts.append(f"with the changes of {', '.join(map(line, reverted.virtual_tables))}")
+    if reverted.renumbered:
+        parts.append(
+            f"{reverted.renumbered} of them with a new rowid, because later rows have theirs"
+        )
+    if reverted.skipped_rows:
+        parts.append(f"and {reverted.skipped_rows} are left out")
     return ", ".join(parts)
 
 
 @contextmanager
 def _showing_progress(where: Target) -> Generator[None]:
-    """Print what a revert is doing to standard error, once it has taken more than a moment."""
+    """While the block runs, poll the current step of the database's revert once a second, and print
+    each new step to standard error."""
     ended = threading.Event()
 
     def poll() -> None:
         began = time.monotonic()
-        last = ""
+        last_step = ""
         client = where.client()
         while not ended.wait(_PROGRESS_S):
             with suppress(TorporError):
-                doing = client.database(where.database).revert_progress()
-                if doing not in ("", last) and not ended.is_set():
-                    echo(f"{time.monotonic() - began:.0f} s: {line(doing)}", err=True)
-                last = doing
+                step = client.database(where.database).revert_progress()
+                if step not in ("", last_step) and not ended.is_set():
+                    echo(f"{time.monotonic() - began:.0f} s: {line(step)}", err=True)
+                last_step = step
         client.disconnect()
 
     threading.Thread(target=poll, daemon=True).start()
@@ -130,50 +138,51 @@ def _showing_progress(where: Target) -> Generator[None]:
 @click.option(
     "--cursors",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="A file that keeps the cursors, so that the next run goes on where this one ends.",
+    help="A file that stores each database's cursor, so that the next run resumes from there.",
 )
 @click.option("--post", metavar="URL", help=f"Send signed webhooks, with the secret in {SECRET}.")
 @pass_admin
 def changes(
     admin: Admin, pattern: str, *, follow: bool, cursors: Path | None, post: str | None
 ) -> None:
-    """Print the changed rows of a database as lines of JSON, or of all that match a name with *.
-    This wakes none of them. A database without a cursor begins with a line that says "reload"."""
+    """Print the changed rows of a database as lines of JSON. A name with * selects all databases
+    that match. This wakes none of them. For a database that has no cursor yet, the first line says
+    "reload"."""
     if not follow and cursors is None:
         raise click.UsageError("give --follow, or --cursors to get the changes since the last run")
     where = pattern_target(pattern, admin)
-    known = _load(cursors)
+    saved_cursors = _load_cursors(cursors)
     save_at = 0.0
 
     def advance(page: Changes) -> None:
         nonlocal save_at
-        known.pop(page.database, None)
+        saved_cursors.pop(page.database, None)
         if page.cursor:
-            known[page.database] = page.cursor
+            saved_cursors[page.database] = page.cursor
         if time.monotonic() >= save_at:
-            _save(cursors, known)
+            _save_cursors(cursors, saved_cursors)
             save_at = time.monotonic() + _SAVE_S
 
     try:
         if post is not None:
-            webhooks.send(where, post, known, advance, forever=follow)
+            webhooks.send(where, post, saved_cursors, advance, forever=follow)
             return
         with where.connected() as client:
-            for page in client.follow(where.database, known, forever=follow):
+            for page in client.follow(where.database, saved_cursors, forever=follow):
                 _print(page)
                 advance(page)
     finally:
-        _save(cursors, known)
+        _save_cursors(cursors, saved_cursors)
 
 
-def _load(file: Path | None) -> dict[str, str]:
+def _load_cursors(file: Path | None) -> dict[str, str]:
     try:
         return dict(json.loads(file.read_text())) if file is not None and file.exists() else {}
     except (OSError, ValueError, TypeError) as error:
         raise Failed(f"{file} is not a file of cursors ({error}): name another file") from None
 
 
-def _save(file: Path | None, cursors: dict[str, str]) -> None:
+def _save_cursors(file: Path | None, cursors: dict[str, str]) -> None:
     if file is not None:
         part = file.with_name(f".{file.name}.part")
         try:

@@ -1,4 +1,5 @@
-"""Shows changed rows: those of a write, of a dry run, and those that a revert has left out."""
+"""Formats changed rows as tables or JSON: the rows that a write has changed, that a dry run would
+change, or that a revert has left out."""
 
 from __future__ import annotations
 
@@ -18,39 +19,43 @@ _SHOWN_CHARACTERS: Final = 200
 
 
 def members(change: Change) -> dict[str, Any]:
-    """Return a change as JSON."""
+    """Return one changed row as a dict for JSON, with ``op`` and ``table``, and with ``key``,
+    ``row`` and ``old`` if the change has them."""
     rows = {"key": change.key, "row": change.row, "old": change.old}
     named: dict[str, Any] = {"op": change.op, "table": change.table}
-    return named | {name: _row(row) for name, row in rows.items() if row is not None}
+    return named | {name: _json_row(row) for name, row in rows.items() if row is not None}
 
 
 def about(page: Changes, batch: Batch) -> dict[str, Any]:
-    """Return the database, the position and the time of a batch as JSON."""
+    """Return the database, the position and the time of a batch of changes, as a dict for JSON."""
     return {"database": page.database, "position": batch.position, "time": batch.time}
 
 
 def shown(changes: Sequence[Change]) -> list[Table | str]:
-    """Return a table of the first changes, and lines about the others."""
+    """Return what to print for these changes: a table of the first :data:`_SHOWN_ROWS` rows, a line
+    that counts the remaining rows, and a line for each table whose rows cannot be listed."""
     rows = [change for change in changes if change.op != "reload"]
     table = new_table("write", "table", "key", "before", "after")
     for change in rows[:_SHOWN_ROWS]:
-        table.add_row(*_cells(change), _values(change.row))
+        table.add_row(*_cells(change), _format_row(change.row))
     unlisted = [
         f"the rows of {line(change.table or 'its tables')} are too many, or cannot be listed"
         for change in changes
         if change.op == "reload"
     ]
-    return [*([table] if rows else []), *_hidden(len(rows)), *unlisted]
+    return [*([table] if rows else []), *_more_rows_note(len(rows)), *unlisted]
 
 
 def shown_skipped(skipped: Sequence[Skipped]) -> list[Table | str]:
+    """Return what to print for the rows that a revert has left out, with the cause for each."""
     table = new_table("left out", "table", "key", "before", "because it")
     for row in skipped[:_SHOWN_ROWS]:
         table.add_row(*_cells(row.change), line(row.cause))
-    return [table, *_hidden(len(skipped))]
+    return [table, *_more_rows_note(len(skipped))]
 
 
 def shown_preview(preview: Preview) -> list[Table | str]:
+    """Return what to print for a dry run: the rows that it would change, and a summary."""
     lines = [
         f"{line(table)}: {', '.join(f'{n} {what}' for what, n in counts.items() if n)}"
         for table, counts in preview.tables.items()
@@ -63,17 +68,17 @@ def shown_preview(preview: Preview) -> list[Table | str]:
 
 
 def _cells(change: Change) -> list[str]:
-    return [change.op, line(change.table or ""), _values(change.key), _values(change.old)]
+    return [change.op, line(change.table or ""), _format_row(change.key), _format_row(change.old)]
 
 
-def _hidden(count: int) -> list[str]:
+def _more_rows_note(count: int) -> list[str]:
     return [f"and {count - _SHOWN_ROWS} more: --json shows all"] if count > _SHOWN_ROWS else []
 
 
-def _row(row: dict[str, Any]) -> dict[str, Any]:
+def _json_row(row: dict[str, Any]) -> dict[str, Any]:
     return {column: json_value(value) for column, value in row.items()}
 
 
-def _values(row: dict[str, Any] | None) -> str:
-    text = json.dumps(_row(row), ensure_ascii=False) if row else ""
+def _format_row(row: dict[str, Any] | None) -> str:
+    text = json.dumps(_json_row(row), ensure_ascii=False) if row else ""
     return line(text[:_SHOWN_CHARACTERS] + "…" * (len(text) > _SHOWN_CHARACTERS))

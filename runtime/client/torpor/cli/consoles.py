@@ -1,4 +1,5 @@
-"""Chooses where the results of SQL are printed."""
+"""Provides the object through which SQL results are printed: a rich console on a terminal, and
+otherwise a stand-in that loads faster."""
 
 from __future__ import annotations
 
@@ -19,7 +20,8 @@ class Output(Protocol):
 
 
 class Pipe:
-    """Standard output, if it is no terminal. A script that prints no table never loads rich."""
+    """Prints to standard output when that is not a terminal. It imports rich only in :meth:`print`,
+    so a script that only writes to :attr:`file` does not wait for that import."""
 
     is_terminal = False
 

@@ -1,4 +1,5 @@
-"""``torpor create``: makes a database before anybody writes to it (R23)."""
+"""``torpor create``: creates an empty database explicitly, without waiting for its first write
+(R23)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""The commands for one database: ``torpor sql`` and ``export``.
+"""The commands that access the data of databases: ``torpor sql`` and ``export``.
 
-When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
-refused; 2 no gateway is reachable, or it rejects this key.
-"""
+A command that cannot do its work prints one line, and ends with an exit code (R61): 1 if the
+request was rejected, or 2 if no gateway is reachable or the key is not accepted."""
 
 from __future__ import annotations
 
@@ -38,18 +37,18 @@ from torpor.cli.target import (
 )
 from torpor.cli.transfers import export
 
-_SESSION_S: Final = 86_400.0
-"""The timeout of a statement in seconds. A large commit may take any time while it makes progress,
-and the gateway limits all other work."""
+_STATEMENT_TIMEOUT_S: Final = 86_400.0
+"""The client's timeout for one statement, in seconds. It is this long because a large commit may
+take any time as long as it makes progress. The gateway limits the time of all other work."""
 
 
 @click.command("sql")
 @click.argument("database", metavar="APP/NAME|SQL")
-@click.option("-c", "--command", multiple=True, help="Run this and exit; may be repeated.")
+@click.option("-c", "--command", multiple=True, help="Run this SQL and exit. May be repeated.")
 @click.option(
     "--mode",
     type=click.Choice(MODES),
-    help="How rows are shown: table at a terminal, csv elsewhere.",
+    help="The output format. Default: table at a terminal, otherwise csv.",
 )
 @click.option("--timing", is_flag=True, help="Show how long each statement takes.")
 @click.option(
@@ -57,7 +56,7 @@ and the gateway limits all other work."""
 )
 @at_option("Only read, from this earlier state")
 @match_option
-@click.option("--then", metavar="SQL", help="With --match: a query on the table of all results.")
+@click.option("--then", metavar="SQL", help="With --match: a query on the combined results.")
 @click.option("--partial", is_flag=True, help="With --match: accept that some databases fail.")
 @click.option(
     "--timeout",
@@ -95,22 +94,24 @@ def sql(
         raise click.UsageError("--match and --at only read, so they take no --dry-run")
     if match is not None:
         if command or at is not None:
-            raise click.UsageError("--match takes its SQL as the argument, and reads the present")
+            raise click.UsageError("--match takes its SQL as the argument, and neither -c nor --at")
         from torpor.cli import fleet
 
-        many = pattern_target(match, admin)
-        fleet.query(many, database, console, mode=mode, then=then, timeout=timeout, partial=partial)
+        pattern = pattern_target(match, admin)
+        fleet.query(
+            pattern, database, console, mode=mode, then=then, timeout=timeout, partial=partial
+        )
         return
     if then is not None or partial:
         raise click.UsageError("--then and --partial need --match")
     where = target(database, admin)
-    typed = not command and sys.stdin.isatty()
+    interactive = not command and sys.stdin.isatty()
     if dry_run:
-        if typed:
+        if interactive:
             raise click.UsageError("--dry-run needs its statements in -c, or on standard input")
         _dry_run(admin, where, [*command] or [sys.stdin.read()], as_json=mode in ("json", "ndjson"))
         return
-    client = where.client(timeout=_SESSION_S)
+    client = where.client(timeout=_STATEMENT_TIMEOUT_S)
     connection = dbapi.connect(
         autocommit=True,
         app=where.app,
@@ -128,10 +129,10 @@ def sql(
             # given as a duration.
             if at is not None:
                 session.at = client.database(where.database).position(at)
-            if typed:
-                _typed(session)
+            if interactive:
+                _run_interactively(session)
             else:
-                _read(session, command or sys.stdin)
+                _run_script(session, command or sys.stdin)
         except TorporError as error:
             raise failed(error) from None
         finally:
@@ -139,7 +140,8 @@ def sql(
 
 
 def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) -> None:
-    """Send all statements as one script, so that each sees what the earlier ones would change."""
+    """Print the rows that the statements would change, without changing any. They are sent as one
+    script, so that each sees the changes of the earlier ones."""
     from torpor.cli import changed_rows
 
     with where.opened() as handle:
@@ -151,9 +153,11 @@ def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) ->
         admin.show(None, *changed_rows.shown_preview(preview))
 
 
-def _read(session: Session, lines: Iterable[str]) -> None:
+def _run_script(session: Session, lines: Iterable[str]) -> None:
+    """Run the statements from standard input or from the ``-c`` options, and stop at the first
+    error. Raises :class:`Failed` also if they leave a transaction open."""
     try:
-        # Each command of its own is a whole statement, even without a semicolon.
+        # Each -c option is split separately, so that it ends a statement even without a semicolon.
         for source_lines in [lines] if lines is sys.stdin else [[command] for command in lines]:
             for statement in joined(
                 statements(source_lines), lambda: session.connection.in_transaction
@@ -165,7 +169,7 @@ def _read(session: Session, lines: Iterable[str]) -> None:
         raise Failed("the script has ended without COMMIT, so its transaction was rolled back")
 
 
-def _typed(session: Session) -> None:
+def _run_interactively(session: Session) -> None:
     # Loading prompt_toolkit takes a quarter of a second, and scripts do not need it.
     from torpor.cli import terminal
 
@@ -205,7 +209,8 @@ def export_(
         raise Failed(f"{file}: {error.strerror}") from None
     for name in names:
         with failures.of(name):
-            # The present is read as a point in history, because that wakes nothing.
+            # Without --at, request the point "now" in history, because reading from history wakes
+            # no database.
             size = export(evolve(where, database=name), file / f"{name}.db", at or "now")
             echo(f"{file / name}.db: {size} bytes")
     failures.check()

@@ -1,4 +1,5 @@
-"""The errors that end a command with one line and an exit code (R61)."""
+"""The exceptions that end a command. Click prints each as one line, and exits with its exit code
+(R61)."""
 
 from __future__ import annotations
 
@@ -12,8 +13,8 @@ class Failed(click.ClickException):
 
 
 class NodeRejected(Failed):
-    """An operation has failed. ``problem`` is its type in
-    :mod:`runtime.common.requests.problems`."""
+    """A node has rejected a management operation, or the operation has failed. ``problem`` is the
+    error's type, such as ``not-empty``; see :mod:`runtime.common.requests.problems`."""
 
     def __init__(self, message: str, problem: str) -> None:
         super().__init__(message)

@@ -11,8 +11,9 @@ from pathlib import Path
 
 
 def sync_name(path: Path) -> None:
-    """Force the name of a file or a directory to the disk, where that is possible. Windows opens no
-    directory, and some network file systems sync none."""
+    """Sync the directory that contains ``path``, so that its entry survives a power cut. This does
+    nothing where it is impossible: Windows cannot open a directory, and some network file systems
+    cannot sync one."""
     try:
         descriptor = os.open(path.parent, os.O_RDONLY)
         try:

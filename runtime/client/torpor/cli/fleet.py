@@ -33,22 +33,25 @@ _COLLATIONS: Final = ("binary", "nocase", "rtrim")
 
 @define
 class _Results:
-    """The rows of the databases that have the most common columns."""
+    """Collects the results of one query on many databases. The combined result has the most common
+    list of columns, and a database with other columns counts as failed."""
 
     spool: IO[bytes]
-    """A temporary file with the rows of all databases."""
+    """A temporary file with the pickled result of each database that has one."""
     failures: Failures = Factory(Failures)
     columns: tuple[str, ...] = ()
-    """The column ``database``, and those of the query. It is empty if all databases have failed."""
+    """The column names of the combined result: ``database``, followed by those of the query. It is
+    empty if all databases have failed."""
     types: tuple[str, ...] = ()
     """The declared types of the columns in the first database that has rows."""
     collations: set[tuple[str, ...]] = Factory(set[tuple[str, ...]])
-    """The collations of the columns, in each variant that a database with rows has."""
+    """Each distinct tuple of column collations that a database with rows has reported."""
     _received: int = 0
-    """The number of results in the file."""
+    """The number of database results that were written to :attr:`spool`."""
 
     def receive(self, items: Iterable[DatabaseRows]) -> None:
-        """Store the results, and choose the columns. In a tie, the first database decides."""
+        """Write each database's result to :attr:`spool`, and set :attr:`columns` to the most common
+        list of columns. In a tie, the list that arrived first wins."""
         databases = defaultdict[tuple[str, ...], list[str]](list)
         for item in items:
             if item.rows is None:
@@ -65,7 +68,8 @@ class _Results:
                 self.failures.add(name, differs)
 
     def rows(self) -> Iterator[Sequence[Value]]:
-        """Yield the rows, each with its database's name first, and note types and collations."""
+        """Yield the rows of the combined result, each with its database's name first. This also
+        fills in :attr:`types` and :attr:`collations`."""
         self.spool.seek(0)
         for _ in range(self._received):
             item: DatabaseRows = pickle.load(self.spool)  # noqa: S301 (this process wrote it)
@@ -86,21 +90,22 @@ def query(
     timeout: float,
     partial: bool,
 ) -> None:
-    """Print the rows of all databases that match ``where.database``. Raises :class:`Failed`."""
+    """Run ``sql`` on all databases that match ``where.database``, and print their rows, or the
+    result of the query ``then`` on those rows. Raises :class:`Failed`."""
     with tempfile.TemporaryFile() as spool:
-        found = _Results(spool)
+        combined = _Results(spool)
         with where.connected() as client:
-            found.receive(_items(client, where.database, sql, timeout))
-        if then is None and found.columns:
-            results.write(console, mode, found.columns, found.rows())
-        elif found.columns and (partial or not found.failures):
-            with closing(_table(found)) as db:
-                _run_second(db, then or "", console, mode)
-    if not (partial and found.columns):
-        found.failures.check("--partial accepts the results of the others")
+            combined.receive(_query_all(client, where.database, sql, timeout))
+        if then is None and combined.columns:
+            results.write(console, mode, combined.columns, combined.rows())
+        elif combined.columns and (partial or not combined.failures):
+            with closing(_results_database(combined)) as db:
+                _run_then_query(db, then or "", console, mode)
+    if not (partial and combined.columns):
+        combined.failures.check("--partial accepts the results of the others")
 
 
-def _items(client: Client, match: str, sql: str, timeout: float) -> Iterator[DatabaseRows]:
+def _query_all(client: Client, match: str, sql: str, timeout: float) -> Iterator[DatabaseRows]:
     page = client.request(calls.query_all(client.app, match, sql, None, timeout, ""), LATE_S)
     if not page.total:
         raise Failed(f"no database matches {client.app}/{match}")
@@ -114,18 +119,21 @@ def _items(client: Client, match: str, sql: str, timeout: float) -> Iterator[Dat
             page = client.request(call, LATE_S)
 
 
-def _table(found: _Results) -> Any:
+def _results_database(combined: _Results) -> Any:
     """Return a temporary database whose table ``results`` has the rows. Raises :class:`Failed`."""
     db: Any = apsw.Connection("")
     db.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # Otherwise a misspelled "column" is a string.
-    names = ", ".join(map(quoted, found.columns))
-    placeholders = ", ".join("?" * len(found.columns))
+    names = ", ".join(map(quoted, combined.columns))
+    placeholders = ", ".join("?" * len(combined.columns))
     try:
         with db:
-            # The types are known to suit the values only when all rows have arrived.
+            # Load the rows into a table without types first. Only when all have arrived can we tell
+            # whether a declared type would convert a value.
             db.execute(f"CREATE TABLE received ({names})")
-            db.executemany(f"INSERT INTO received VALUES ({placeholders})", found.rows())
-            definitions = [_definition(db, found, index) for index in range(len(found.columns))]
+            db.executemany(f"INSERT INTO received VALUES ({placeholders})", combined.rows())
+            definitions = [
+                _definition(db, combined, index) for index in range(len(combined.columns))
+            ]
             db.execute(f"CREATE TABLE results ({', '.join(definitions)})")
             db.execute("INSERT INTO results SELECT * FROM received; DROP TABLE received")
     except apsw.Error as error:
@@ -135,24 +143,25 @@ def _table(found: _Results) -> Any:
     return db
 
 
-def _definition(db: Any, found: _Results, index: int) -> str:
-    """Return the definition of a column of ``results``. It has its declared type unless that would
-    convert a value, and its collation if the databases agree about it."""
-    name = quoted(found.columns[index])
+def _definition(db: Any, combined: _Results, index: int) -> str:
+    """Return the SQL definition of the column with this index in the table ``results``. The column
+    gets its declared type unless that would convert a value, and its collation if all databases
+    report the same built-in one."""
+    name = quoted(combined.columns[index])
     definition = name
-    declared = found.types[index] if found.types else ""
+    declared = combined.types[index] if combined.types else ""
     if declared and not _converts(db, name, quoted(declared)):
         definition += f" {quoted(declared)}"
-    collations = {variant[index] for variant in found.collations}
+    collations = {variant[index] for variant in combined.collations}
     if len(collations) == 1 and (collation := collations.pop()) in _COLLATIONS:
         definition += f" COLLATE {collation}"
     return definition
 
 
 def _converts(db: Any, column: str, declared: str) -> bool:
-    """Whether a type would convert a value of this column of ``received``, as INTEGER converts
-    ``'007'`` to 7. That happens if the databases, or the parts of a UNION, have different types.
-    Both arguments are quoted."""
+    """Return whether the type ``declared`` would convert any value in this column of the table
+    ``received``, as INTEGER converts ``'007'`` to 7. That happens if the databases, or the parts of
+    a UNION, have different types. ``column`` and ``declared`` must already be quoted."""
     db.execute(f"CREATE TABLE probe (original, stored {declared})")
     db.execute(f"INSERT INTO probe SELECT {column}, {column} FROM received")
     converted = "SELECT 1 FROM probe WHERE typeof(original) != typeof(stored) LIMIT 1"
@@ -161,14 +170,16 @@ def _converts(db: Any, column: str, declared: str) -> bool:
     return has_converted
 
 
-def _run_second(db: Any, sql: str, console: Output, mode: str) -> None:
-    """Print the result of the query of ``--then``. Raises :class:`Failed`."""
+def _run_then_query(db: Any, sql: str, console: Output, mode: str) -> None:
+    """Run the query of ``--then`` on the combined results in ``db``, and print its rows. Raises
+    :class:`Failed`."""
     if len([*split(sql)]) > 1:
         raise Failed("--then takes one statement")
     columns: list[str] = []
 
     def on_prepared(cursor: apsw.Cursor, *_: Any) -> bool:
-        # Later, apsw could not describe a result that has no rows.
+        # Get the column names now. After the execution, apsw cannot describe a result that has no
+        # rows.
         columns.extend(name for name, _type in cursor.get_description())
         return True
 

@@ -29,26 +29,28 @@ _OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--key-file": {"type": _PATH, "help": "A file with the key, which only you may read."},
     "--json": {"is_flag": True, "help": "Print JSON instead of tables."},
 }
-_OF_GATEWAY: Final = ("--url", "--profile", "--key", "--key-file")
-_OF_NODE: Final = ("--data-dir", "--config")
+_GATEWAY_OPTIONS: Final = ("--url", "--profile", "--key", "--key-file")
+_NODE_OPTIONS: Final = ("--data-dir", "--config")
 _REJECTED: Final[dict[str, tuple[str, ...]]] = {
-    "up": ("--url", "--profile", *_OF_NODE),
-    "init": (*_OF_GATEWAY, "--json"),
-    "join": (*_OF_GATEWAY, "--json"),
-    "start": (*_OF_GATEWAY, "--json"),
-    "extract": (*_OF_GATEWAY, "--json"),
-    "plan": (*_OF_GATEWAY, *_OF_NODE),
-    "login": ("--url", "--profile", *_OF_NODE),
+    "up": ("--url", "--profile", *_NODE_OPTIONS),
+    "init": (*_GATEWAY_OPTIONS, "--json"),
+    "join": (*_GATEWAY_OPTIONS, "--json"),
+    "start": (*_GATEWAY_OPTIONS, "--json"),
+    "extract": (*_GATEWAY_OPTIONS, "--json"),
+    "plan": (*_GATEWAY_OPTIONS, *_NODE_OPTIONS),
+    "login": ("--url", "--profile", *_NODE_OPTIONS),
     "export": ("--json",),
     "import": ("--json",),
 }
-"""The options that a command cannot obey, by the command's name. They are errors, because a user
-who types ``torpor --profile prod start`` expects something else than a node on this machine."""
+"""The global options that do not apply to a command, by the command's name. They are rejected and
+not ignored, because a user who types ``torpor --profile prod start`` does not expect a node to
+start on this machine."""
 _EPILOG: Final = "See torpor --help for the global options."
 
 
 def declare(*, hidden: bool) -> list[click.Parameter]:
-    """Return the options for one command. They store their values in :attr:`Admin.options`."""
+    """Return new Click parameters for the global options, to be added to one command. They store
+    their values in :attr:`Admin.options`. ``hidden`` leaves them out of that command's help."""
     return [
         click.Option([flag], hidden=hidden, expose_value=False, callback=_store, **details)
         for flag, details in _OPTIONS.items()
@@ -56,7 +58,8 @@ def declare(*, hidden: bool) -> list[click.Parameter]:
 
 
 def add_to(command: click.Command) -> None:
-    """Let a command and its subcommands accept the options, unless they already do."""
+    """Add the global options to a command and its subcommands, unless the command already has
+    them."""
     if any(parameter.callback is _store for parameter in command.params):
         return
     options = declare(hidden=True)
@@ -72,16 +75,20 @@ def add_to(command: click.Command) -> None:
 
 
 def _store(context: click.Context, parameter: click.Parameter, value: object) -> None:
-    """Store an option's value. Click also calls this for an option that was not given, which lets a
-    command reject one that stands before its name."""
+    """Store a global option's value in :attr:`Admin.options`, and raise UsageError if the option
+    does not apply to the command. Click also calls this for the options that were not given after
+    the command's name, so one that was given before it is rejected too."""
     options = context.ensure_object(Admin).options
     name = str(parameter.name)
     if value == "":
-        # A shell variable that is not set must not select another cluster or a stronger key.
+        # An empty value probably comes from an unset shell variable. Ignoring it could select
+        # another cluster, or a key with more rights.
         raise click.BadParameter("it is empty")
     if value:
         if (earlier := getattr(options, name)) and earlier != value:
-            raise click.BadParameter("it has another value before the command's name")
+            raise click.BadParameter(
+                "it was given with a different value before the command's name"
+            )
         setattr(options, name, value)
     command = context.find_root().invoked_subcommand or ""
     flag = parameter.opts[0]

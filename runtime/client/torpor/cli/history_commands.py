@@ -28,8 +28,10 @@ from torpor.cli.transfers import LONGEST_S
 
 _COLUMNS: Final = ("position", "time", "key", "statements", "rows")
 _SIGNS: Final = (("inserted", "+"), ("updated", "~"), ("deleted", "-"))
-_NONE: Final = "no write was found; the rows with which a fork or an import began are not listed"
-_COUNTED: Final = 100
+_NO_WRITES: Final = (
+    "no write was found; the rows with which a fork or an import began are not listed"
+)
+_MAX_COUNTED_WRITES: Final = 100
 
 
 @click.command()
@@ -49,7 +51,7 @@ _COUNTED: Final = 100
     type=click.IntRange(1),
     default=50,
     show_default=True,
-    help="The most writes to list.",
+    help="The maximum number of writes to list.",
 )
 @click.option(
     "--before", default="", metavar="POSITION", help="List only writes before this position."
@@ -69,60 +71,66 @@ def history(
 ) -> None:
     """List the writes of a database, newest first: position, time, key, SQL, and the rows that each
     has inserted (+), updated (~) and deleted (-). The search ignores case. With --match, the limit
-    holds for each database. The key needs the scope admin."""
+    applies to each database. The key needs the scope admin."""
     one_or_many(database, match)
-    wanted: dict[str, Any] = {"grep": grep, "table": table, "min_rows": min_rows}
+    filters: dict[str, Any] = {"grep": grep, "table": table, "min_rows": min_rows}
     if match is not None:
         if before:
             raise click.UsageError("a position belongs to one database: leave out --before")
-        _history_of_many(admin, pattern_target(match, admin), limit, wanted)
+        _history_of_many(admin, pattern_target(match, admin), limit, filters)
         return
     with target(database or "", admin).opened() as handle, progress(f"Searching {database}"):
-        found = _search(handle, before, limit, wanted)
-    shown = new_table(*_COLUMNS)
-    for entry in found.entries:
+        page = _search(handle, before, limit, filters)
+    listing = new_table(*_COLUMNS)
+    for entry in page.entries:
         for row in _rows(entry):
-            shown.add_row(*row)
-    notes = [f"! history lacks the writes from {gap}" for gap in found.gaps]
-    if found.next_cursor is not None:
-        notes.append(f"there may be older ones: add --before {found.next_cursor}")
-    admin.show(asdict(found), shown if found.entries else _NONE, *notes)
+            listing.add_row(*row)
+    notes = [f"! history lacks the writes from {gap}" for gap in page.gaps]
+    if page.next_cursor is not None:
+        notes.append(f"there may be older writes: add --before {page.next_cursor}")
+    admin.show(asdict(page), listing if page.entries else _NO_WRITES, *notes)
 
 
-def _history_of_many(admin: Admin, where: Target, limit: int, wanted: dict[str, Any]) -> None:
-    found = dict[str, History]()
+def _history_of_many(admin: Admin, where: Target, limit: int, filters: dict[str, Any]) -> None:
+    histories = dict[str, History]()
     failures = Failures()
     with where.connected() as client:
-        for name in _each("Searching", where.matching(client)):
+        for name in _with_progress("Searching", where.matching(client)):
             with failures.of(name):
-                found[name] = _search(client.database(name), "", limit, wanted)
-    entries = [(name, entry) for name, page in found.items() for entry in page.entries]
-    shown = new_table("database", *_COLUMNS)
+                histories[name] = _search(client.database(name), "", limit, filters)
+    entries = [(name, entry) for name, page in histories.items() for entry in page.entries]
+    table = new_table("database", *_COLUMNS)
     for name, entry in sorted(entries, key=lambda named: -named[1].time):
         for row in _rows(entry):
-            shown.add_row(name, *row)
-    notes = [f"! {name} lacks the writes from {gap}" for name in found for gap in found[name].gaps]
-    if more := sum(page.next_cursor is not None for page in found.values()):
-        notes.append(f"{more} databases may have older ones: raise --limit")
-    document = {name: asdict(page) for name, page in found.items()}
-    admin.show(document, shown if entries else _NONE, *notes)
+            table.add_row(name, *row)
+    notes = [
+        f"! {name} lacks the writes from {gap}"
+        for name in histories
+        for gap in histories[name].gaps
+    ]
+    if more := sum(page.next_cursor is not None for page in histories.values()):
+        notes.append(f"{more} databases may have older writes: raise --limit")
+    document = {name: asdict(page) for name, page in histories.items()}
+    admin.show(document, table if entries else _NO_WRITES, *notes)
     failures.check()
 
 
-def _each(label: str, names: list[str]) -> Iterator[str]:
-    """Yield the names, and show the progress."""
+def _with_progress(label: str, names: list[str]) -> Iterator[str]:
+    """Yield the names, and advance a progress bar with this label after each."""
     with progress(label, len(names), unit="items") as advance:
         for name in names:
             yield name
             advance(1)
 
 
-def _search(handle: Database, before: str, limit: int, wanted: dict[str, Any]) -> History:
+def _search(handle: Database, before: str, limit: int, filters: dict[str, Any]) -> History:
+    """Return up to ``limit`` entries of a database's history that pass ``filters``, newest first.
+    ``before`` is the position before which to search, or empty for all writes."""
     entries = list[HistoryEntry]()
     gaps = dict[str, None]()
     cursor: str | None = before
     while cursor is not None and len(entries) < limit:
-        page = handle.history(cursor=cursor, limit=limit - len(entries), timeout=LATE_S, **wanted)
+        page = handle.history(cursor=cursor, limit=limit - len(entries), timeout=LATE_S, **filters)
         entries += page.entries
         gaps |= dict.fromkeys(page.gaps)
         cursor = page.next_cursor
@@ -130,8 +138,9 @@ def _search(handle: Database, before: str, limit: int, wanted: dict[str, Any]) -
 
 
 def _rows(entry: HistoryEntry) -> Iterator[tuple[str, ...]]:
-    """Yield a row of :data:`_COLUMNS` for each request. Its id is shown only where a revert needs
-    it."""
+    """Yield a table row with the :data:`_COLUMNS` for each request in a history entry. The
+    request's id is shown only if several requests share the position, because ``torpor revert``
+    then needs it."""
     for write in entry.writes:
         changed = [
             f"{line(table)} "
@@ -147,28 +156,31 @@ def _rows(entry: HistoryEntry) -> Iterator[tuple[str, ...]]:
 @click.command()
 @click.argument("database", metavar="APP/NAME")
 @click.argument("name", metavar="[BOOKMARK]", required=False)
-@at_option("The point to name, instead of now")
+@at_option("Bookmark this earlier state")
 @click.option("--delete", is_flag=True, help="Delete the bookmark.")
 @pass_admin
 def bookmark(
     admin: Admin, database: str, name: str | None, at: str | None, *, delete: bool
 ) -> None:
-    """Give a name to the present state of a database, which keeps it beyond the retention. A
-    bookmark of that name is moved. Without a name, list them. The key needs the scope admin."""
+    """Give a name to the present state of a database. That state is then kept even after older
+    history has expired. An existing bookmark of that name is moved. Without a name, list the
+    bookmarks. The key needs the scope admin."""
     if (name is None and (at or delete)) or (at and delete):
         raise click.UsageError("give a bookmark's name, and at most one of --at and --delete")
     if delete:
         admin.name_cluster()
     with target(database, admin).opened() as handle:
         if name is None:
-            found = handle.bookmarks()
+            bookmarks = handle.bookmarks()
             table = new_table("bookmark", "position")
-            for row in found.items():
+            for row in bookmarks.items():
                 table.add_row(*row)
-            admin.show(found, table if found else f"{database} has no bookmark")
+            admin.show(bookmarks, table if bookmarks else f"{database} has no bookmark")
         elif delete:
-            was = handle.delete_bookmark(name)
-            admin.show({name: was}, f"{database}: {name} is deleted; it was {was}")
+            old_position = handle.delete_bookmark(name)
+            admin.show(
+                {name: old_position}, f"{database}: {name} is deleted; it was {old_position}"
+            )
         else:
             position = handle.bookmark(name, at=at or "now")
             admin.show({name: position}, f"{database}: {name} is {position}")
@@ -191,9 +203,9 @@ def fork(admin: Admin, database: str, new: str, at: str | None, ttl: str | None)
         )
     doing = evolve(source, database=name).doing
     with source.opened() as handle, progress(f"Forking {database}", doing=doing):
-        made = handle.fork(name, at=at or "now", ttl=ttl, timeout=LONGEST_S)
-    until = f", until {_time(made.expires_at)}" if made.expires_at else ""
-    admin.show(asdict(made), f"{new}: a fork of {database} at {made.position}{until}")
+        forked = handle.fork(name, at=at or "now", ttl=ttl, timeout=LONGEST_S)
+    until = f", until {_time(forked.expires_at)}" if forked.expires_at else ""
+    admin.show(asdict(forked), f"{new}: a fork of {database} at {forked.position}{until}")
 
 
 @click.command()
@@ -218,9 +230,9 @@ def restore(
     match: str | None,
     yes: bool,
 ) -> None:
-    """Put a database back to an earlier state, and print the command that undoes this. It keeps its
-    name, keys and history. With --match, do so for each database that was written since. The key
-    needs the scope admin."""
+    """Put a database back to an earlier state, and print the command that undoes this. The database
+    keeps its name, keys and history. With --match, restore each matching database that was written
+    to after that point. The key needs the scope admin."""
     one_or_many(database, match)
     if bool(before) == bool(at):
         raise click.UsageError("give either --before or --at")
@@ -235,60 +247,64 @@ def restore(
     where = target(database, admin)
     with where.opened() as handle, progress(f"Restoring {database}", doing=where.doing):
         try:
-            done = handle.restore(
+            restored = handle.restore(
                 at=at, before=before, idempotency_key=idempotency_key or True, timeout=LONGEST_S
             )
         except ValueError as error:
             raise click.UsageError(str(error)) from None
-    undo = admin.command_line("restore", database, "--at", done.undo)
-    already = "was already" if done.repeated else "is"
+    undo = admin.command_line("restore", database, "--at", restored.undo)
+    already = "was already" if restored.repeated else "is"
     admin.show(
-        asdict(done), f"{database} {already} restored to {done.position}", f"to undo this: {undo}"
+        asdict(restored),
+        f"{database} {already} restored to {restored.position}",
+        f"to undo this: {undo}",
     )
 
 
 def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
-    """Restore the databases that were written after a point, or only show them."""
-    found = list[dict[str, Any]]()
+    """Restore each matching database that was written to after the point ``at``. Unless ``yes`` is
+    true, only list these databases."""
+    affected = list[dict[str, Any]]()
     failures = Failures()
     with where.connected() as client:
         names = where.matching(client)
-        for name in _each("Restoring" if yes else "Searching", names):
+        for name in _with_progress("Restoring" if yes else "Searching", names):
             with failures.of(name):
                 handle = client.database(name)
                 position = handle.position(at, timeout=LATE_S)
                 if writes := _writes_after(handle, position):
                     undo = handle.restore(at=position, timeout=LONGEST_S).undo if yes else None
-                    found.append(
+                    affected.append(
                         {"database": name, "position": position, "writes": writes, "undo": undo}
                     )
                     if undo is not None and not admin.as_json:
                         # This is printed at once, so that an interruption does not lose it.
-                        again = admin.command_line("restore", f"{where.app}/{name}", "--at", undo)
-                        echo(f"{name} is restored to {position}; to undo this: {again}")
-    summary = f"{len(found)} of {len(names)} databases were written after {at}"
+                        command = admin.command_line("restore", f"{where.app}/{name}", "--at", undo)
+                        echo(f"{name} is restored to {position}; to undo this: {command}")
+    summary = f"{len(affected)} of {len(names)} databases were written after {at}"
     if yes:
-        admin.show(found, f"{summary}, and are restored")
+        admin.show(affected, f"{summary}, and are restored")
     else:
         table = new_table("database", "back to", "writes undone")
-        for row in found:
-            writes = f"{row['writes']}{'+' * (row['writes'] >= _COUNTED)}"
+        for row in affected:
+            writes = f"{row['writes']}{'+' * (row['writes'] >= _MAX_COUNTED_WRITES)}"
             table.add_row(row["database"], row["position"], writes)
-        again = admin.command_line(
+        command = admin.command_line(
             "restore", "--match", f"{where.app}/{where.database}", "--at", at, "--yes"
         )
-        notes = [summary, f"nothing was changed; to restore them: {again}"]
-        admin.show(found, *([table, *notes] if found else [summary]))
+        notes = [summary, f"nothing was changed; to restore them: {command}"]
+        admin.show(affected, *([table, *notes] if affected else [summary]))
     failures.check()
 
 
 def _writes_after(handle: Database, position: str) -> int:
-    """Count the writes after a position, up to :data:`_COUNTED`."""
+    """Return the number of history entries after a position. Counting stops at
+    :data:`_MAX_COUNTED_WRITES`."""
 
     def order(text: str) -> tuple[int, ...]:
         return tuple(map(int, text.split(".")))
 
-    entries = _search(handle, "", _COUNTED, {}).entries
+    entries = _search(handle, "", _MAX_COUNTED_WRITES, {}).entries
     return sum(order(entry.position) > order(position) for entry in entries)
 
 
@@ -297,6 +313,7 @@ def _time(seconds: float) -> str:
 
 
 def _exact_time(seconds: float) -> str:
-    """Return the time of an entry, rounded up so that ``--at`` includes that entry."""
+    """Format the Unix time of a history entry as local ISO 8601. One microsecond is added, so that
+    ``--at`` with this text includes the entry despite rounding."""
     moment = datetime.fromtimestamp(seconds, UTC) + timedelta(microseconds=1)
     return moment.astimezone().isoformat(timespec="microseconds")

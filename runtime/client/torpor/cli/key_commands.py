@@ -1,4 +1,4 @@
-"""``torpor key``: API keys that every node knows."""
+"""``torpor key``: creates, lists and revokes API keys, which are valid on all nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from torpor.cli.target import cluster_time, row_limit_option
 
 
 def _lifetime(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float:
-    """Return this duration in seconds, or 0 for a key that never expires."""
+    """Parse the value of ``--expires``, and return it in seconds. Without the option, return 0,
+    which means that the key never expires."""
     if text is None:
         return 0
     return seconds_of("--expires", text, 1.0, 100 * 365 * 86400.0)
@@ -20,7 +21,7 @@ def _lifetime(_context: click.Context, _parameter: click.Parameter, text: str | 
 
 @click.group()
 def key() -> None:
-    """API keys that every node knows."""
+    """Create, list and revoke API keys. They are valid on all nodes."""
 
 
 @key.command()
@@ -89,7 +90,7 @@ def list_keys(admin: Admin, app: str | None) -> None:
     now = admin.request("whoami")["time"]
     table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
     for api_key in answer:
-        ends = (
+        expires = (
             f"{datetime.fromtimestamp(api_key['expires'], UTC):%Y-%m-%d %H:%M} UTC"
             if api_key["expires"]
             else "never"
@@ -102,14 +103,15 @@ def list_keys(admin: Admin, app: str | None) -> None:
             api_key["scope"] + limit,
             api_key["name"] or "-",
             _state(api_key, now),
-            ends,
+            expires,
         )
     admin.show(answer, table)
 
 
 def _state(api_key: Answered, now: float | None) -> str:
-    """Judge a key by the cluster's time, as the gateways do. ``now`` is None while the cluster has
-    no confirmed time."""
+    """Return a key's state for the listing: ``good``, ``expired``, ``revoked`` or ``unknown``.
+    ``now`` is the cluster's Unix time, by which the gateways also judge expiry, or None while the
+    cluster has no confirmed time."""
     if api_key["revoked"]:
         return "revoked"
     if not api_key["expires"]:
@@ -123,7 +125,7 @@ def _state(api_key: Answered, now: float | None) -> str:
 @click.argument("key_id", metavar="ID")
 @pass_admin
 def revoke(admin: Admin, key_id: str) -> None:
-    """Refuse this key from now on, on every node, for good."""
+    """Revoke a key permanently. All nodes reject it from now on."""
     admin.name_cluster()
     answer = admin.request("key revoke", id=key_id)
     admin.show(answer, answer["detail"])

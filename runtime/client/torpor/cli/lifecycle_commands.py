@@ -1,5 +1,5 @@
 """The commands for the lifecycle of databases: ``torpor databases``, ``inspect``,
-``sleep``, ``cancel``, ``set`` and ``drop``."""
+``sleep``, ``wake``, ``cancel``, ``set`` and ``drop``."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from torpor.cli import server
 from torpor.cli.admin import Admin, max_size_of, name_of, new_table, pass_admin, seconds_of
 from torpor.node_names import with_names
 
-_FALLS_ASLEEP_S: Final = 10.0
-"""How long ``torpor sleep`` waits."""
+_SLEEP_TIMEOUT_S: Final = 10.0
+"""The maximum number of seconds that ``torpor sleep`` waits for the database to hibernate."""
 
 
 @click.command()
@@ -34,38 +34,40 @@ _FALLS_ASLEEP_S: Final = 10.0
     type=click.Choice(("size", "queries", "wakes", "last-used")),
     help="The largest, the busiest, the most woken or the last used come first.",
 )
-@click.option("--limit", type=click.IntRange(1), help="The most databases to list. Default: all.")
+@click.option("--limit", type=click.IntRange(1), help="List at most this many. Default: all.")
 @click.option(
     "--dropped",
     is_flag=True,
-    help="List the dropped databases that can be brought back instead, the last one first.",
+    help="Instead, list the dropped databases that can be brought back, the most recent first.",
 )
 @pass_admin
 def databases(
-    admin: Admin, sort: str | None, limit: int | None, *, dropped: bool, **which: str | None
+    admin: Admin, sort: str | None, limit: int | None, *, dropped: bool, **filters: str | None
 ) -> None:
-    """List all databases, with their use and with their replicas on nodes that are up."""
+    """List all databases, with their state, size and usage, and how many of their replicas are on
+    nodes that are up."""
     if dropped:
-        if sort or which["prefix"] or which["cursor"]:
+        if sort or filters["prefix"] or filters["cursor"]:
             raise click.UsageError("--dropped can be combined only with --app and --limit")
-        _list_dropped(admin, which["app"], limit)
+        _list_dropped(admin, filters["app"], limit)
         return
     # Fetch one more row than is shown, to learn whether there is a next page.
     fetched = None if limit is None or sort else limit + 1
-    answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
+    answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **filters)
     if sort is not None:
         answer.sort(key=lambda database: -(database[sort.replace("-", "_")] or 0))
     shown = answer[:limit]
-    more = list[str]()
+    next_page = list[str]()
     if sort is None and len(shown) < len(answer):
-        # After a split a name has several rows. They share a page, since the cursor is a name.
+        # After a network partition, several databases may have the same name. They must be on one
+        # page, because the cursor is a name.
         last = shown[-1]
         shown += [
             database
             for database in answer[limit:]
             if (database["app"], database["name"]) == (last["app"], last["name"])
         ]
-        more.append(f"next page: --cursor {last['app']}/{last['name']}")
+        next_page.append(f"next page: --cursor {last['app']}/{last['name']}")
     table = new_table(
         "database", "state", "size", "queries", "wakes", "last used", "replicas", "members"
     )
@@ -73,14 +75,14 @@ def databases(
         table.add_row(
             f"{database['app']}/{database['name']}",
             database["cluster_state"],
-            _size(database["size"]),
+            _format_size(database["size"]),
             f"{database['queries']:,}",
             f"{database['wakes']:,}",
-            _when(database["last_used"]),
+            _format_time(database["last_used"]),
             f"{database['replicas']}/{database['replication_factor']}",
             " ".join(database.get("nodes", "-")),
         )
-    admin.show(shown, table, *more)
+    admin.show(shown, table, *next_page)
 
 
 def _list_dropped(admin: Admin, app: str | None, limit: int | None) -> None:
@@ -111,7 +113,8 @@ def _list_dropped(admin: Admin, app: str | None, limit: int | None) -> None:
 def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
     """Show one database: its members, phase, epoch and seal, and the reasons for its state.
 
-    With --html: what nodes have recorded about it, or about all databases. No node has to run."""
+    With --html, write a timeline of what nodes have recorded about that database, or about all
+    databases. No node has to run for that."""
     if html is not None:
         server.load("timeline", "inspect --html")(admin, html, database, recordings)
     if recordings or not database:
@@ -147,12 +150,12 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
                     f"{', serves queries' if inspected['open'] else ''}"
                 ),
             ),
-            ("size", _size(inspected["size"])),
+            ("size", _format_size(inspected["size"])),
             ("epoch", f"{inspected['epoch']}, promised here up to {inspected['promised']}"),
             ("seal", seal),
             ("HTTP port", str(inspected["http"] or "-")),
             ("waiting", f"{inspected['waiting']} clients"),
-            ("sleeps after", _rests(inspected["sleep_after"])),
+            ("sleeps after", _format_sleep_after(inspected["sleep_after"])),
             ("last error", inspected["error"] or "none"),
         ):
             lines.add_row(heading, with_names(text, names))
@@ -163,14 +166,14 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
                 f"{member['host']}:{member['raft']}",
                 f"join {member['join']}",
             )
-        why = new_table("ago", "what", "because")
+        decisions = new_table("ago", "what", "because")
         for decision in inspected["decisions"]:
-            why.add_row(
+            decisions.add_row(
                 f"{decision['ago_s']:.1f} s",
                 decision["event"],
                 with_names(decision["because"], names),
             )
-        shown += [lines, members, why]
+        shown += [lines, members, decisions]
     admin.show(answer, *shown)
 
 
@@ -181,7 +184,7 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
 )
 @pass_admin
 def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
-    """Let a database fall asleep now, on all its nodes, and wait until it has. The next query wakes
+    """Make a database hibernate now, on all its nodes, and wait until it does. The next query wakes
     it. With --all, the command does not wait."""
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
@@ -190,7 +193,7 @@ def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
         admin.show(answer, answer["detail"])
         return
     admin.request("sleep", **name_of(database))
-    deadline = time.monotonic() + _FALLS_ASLEEP_S
+    deadline = time.monotonic() + _SLEEP_TIMEOUT_S
     while not (asleep := _is_asleep(admin, database)) and time.monotonic() < deadline:
         time.sleep(0.1)
     detail = f"{database} hibernates"
@@ -223,13 +226,15 @@ def cancel(admin: Admin, database: str) -> None:
     admin.show(answer, answer["detail"])
 
 
-def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+def _parse_max_size(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> int | None:
     if text is None or text == "default":
         return None if text is None else 0
     return max_size_of(text, ", or default")
 
 
-def _rest(
+def _parse_sleep_after(
     _context: click.Context, _parameter: click.Parameter, text: str | None
 ) -> float | str | None:
     if text is None or text in ("never", "default"):
@@ -242,14 +247,14 @@ def _rest(
 @click.option(
     "--sleep-after",
     metavar="1h",
-    callback=_rest,
+    callback=_parse_sleep_after,
     help="The idle time before it hibernates, `never`, or `default` for "
     "database.hibernation_timeout.",
 )
 @click.option(
     "--max-size",
     metavar="100MiB",
-    callback=_bytes,
+    callback=_parse_max_size,
     help="Its maximum size, at most database.max_size, or `default` for that setting.",
 )
 @click.option(
@@ -265,16 +270,17 @@ def _rest(
 )
 @pass_admin
 def set_(
-    admin: Admin, database: str, foreign_keys: str | None, **wanted: float | str | None
+    admin: Admin, database: str, foreign_keys: str | None, **options: float | str | None
 ) -> None:
     """Change the settings of a database, which needs a key of scope admin. Without an option, show
     them."""
-    chosen = {name: value for name, value in wanted.items() if value is not None}
-    if chosen and foreign_keys is not None:
-        # They are stored in different places, so one of the two changes could fail alone.
+    changes = {name: value for name, value in options.items() if value is not None}
+    if changes and foreign_keys is not None:
+        # --foreign-keys is stored in another place than the other settings, so one of the two
+        # changes could fail alone.
         raise click.UsageError("change --foreign-keys in a command of its own")
-    if chosen:
-        answer = admin.request("set", **chosen, **name_of(database))
+    if changes:
+        answer = admin.request("set", **changes, **name_of(database))
         admin.show(answer, answer["detail"])
         return
     # The HTTP client takes long to load, and the other commands here do not need it on a node.
@@ -290,14 +296,15 @@ def set_(
     if foreign_keys is None and (row := _listed(admin, **name_of(database))):
         settings |= {"sleep_after": row["sleep_after"], "replicas": row["replication_factor"]}
         settings["max_size"] = row["max_size"]
-        lines.append(f"sleeps after: {_rests(row['sleep_after'])}")
-        lines.append(f"max size: {_size(row['max_size']) if row['max_size'] else 'default'}")
+        lines.append(f"sleeps after: {_format_sleep_after(row['sleep_after'])}")
+        lines.append(f"max size: {_format_size(row['max_size']) if row['max_size'] else 'default'}")
         lines.append(f"replicas: {row['replication_factor']}")
     admin.show(settings, *lines)
 
 
 def _listed(admin: Admin, app: str, name: str) -> dict[str, Any] | None:
-    """Return a database's row of ``torpor databases``, or None if the key may not list it."""
+    """Return a database's row of ``torpor databases``, or None if it does not exist or the key may
+    not list databases."""
     caller = admin.request("whoami")
     if caller["scope"] not in ("admin", "operator") or caller["databases"] != "*":
         return None
@@ -317,8 +324,8 @@ def _listed(admin: Admin, app: str, name: str) -> dict[str, Any] | None:
 @pass_admin
 def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: bool) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
-    then = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
-    admin.confirm(f"The clients of {database} lose it at once. {then} Drop it?", yes=yes)
+    consequence = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
+    admin.confirm(f"The clients of {database} lose it at once. {consequence} Drop it?", yes=yes)
     if not erase:
         answer = admin.request("drop", incarnation=incarnation, **name_of(database))
         admin.show(answer, f"{database}: {answer['detail']}")
@@ -336,13 +343,14 @@ def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: boo
         raise click.exceptions.Exit(1)
 
 
-def _rests(after: float | str) -> str:
+def _format_sleep_after(after: float | str) -> str:
+    """Describe a database's ``sleep_after`` setting, which is seconds, ``never`` or ``default``."""
     if isinstance(after, str):
         return "never" if after == "never" else "database.hibernation_timeout"
     return f"{after:g} s without a query"
 
 
-def _size(count: int | None) -> str:
+def _format_size(count: int | None) -> str:
     """Format a size in bytes. None, which means that the database has no replica here, is shown as
     ``-``."""
     if count is None:
@@ -350,5 +358,5 @@ def _size(count: int | None) -> str:
     return f"{count >> 10} KiB" if count < 1 << 20 else f"{count / (1 << 20):,.1f} MiB"
 
 
-def _when(seconds: int | None) -> str:
+def _format_time(seconds: int | None) -> str:
     return "-" if seconds is None else time.strftime("%Y-%m-%d %H:%M", time.localtime(seconds))

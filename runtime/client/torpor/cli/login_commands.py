@@ -1,4 +1,5 @@
-"""``torpor login`` and ``profile``: clusters that are managed from this machine."""
+"""``torpor login`` and ``profile``: save and manage profiles. A profile has the gateways and the
+API key of a cluster, so that commands on this machine can reach it."""
 
 from __future__ import annotations
 
@@ -19,7 +20,7 @@ from torpor.cli.resolver import Options, Remote, resolve
 
 @click.command()
 @click.argument("urls", metavar="URL...", nargs=-1, required=True)
-@click.option("--name", help="What the profile is called. Default: the host of URL.")
+@click.option("--name", help="The name of the profile. Default: the host of URL.")
 @click.option("--ca", type=click.File(errors="replace"), help="The certificate of a private CA.")
 @click.option(
     "--ca-hash",
@@ -53,21 +54,21 @@ def login(
     authority = ca.read() if ca else _pinned(urls[0], hosts[0], ca_hash)
     key = admin.options.given_key() or _read_key()
     first, *others = (remote.of_cluster(Remote((url,), key, authority)) for url in urls)
-    who = first.request("whoami", {})
+    caller = first.request("whoami", {})
     for other in others:
         other.request("whoami", {})  # A gateway of another cluster rejects the key.
     profile = Profile(urls[0], key, authority, urls[1:])
-    if who["scope"] == "operator":
+    if caller["scope"] == "operator":
         profile = profile.with_report(first.request("cluster status", {}).get("gateways", {}))
     saved = profiles.load()
     saved.current = name or hosts[0]
     saved.profiles[saved.current] = profile
     profiles.save(saved)
-    role = f"{who['scope']} of {who['app']}" if who["app"] else "operator"
+    role = f"{caller['scope']} of {caller['app']}" if caller["app"] else "operator"
     admin.show(
-        who | {"profile": saved.current, "urls": profile.urls},
-        f"logged in to {profile.url} as {role}, with key {who['key']}; the profile {saved.current} "
-        f"is in {profiles.path()}",
+        caller | {"profile": saved.current, "urls": profile.urls},
+        f"logged in to {profile.url} as {role}, with key {caller['key']}; the profile "
+        f"{saved.current} is in {profiles.path()}",
         f"its gateways: {' '.join(profile.urls)}",
     )
     if not _is_selected(profile):
@@ -93,49 +94,55 @@ def _is_selected(profile: Profile) -> bool:
     )
 
 
-def _pinned(url: str, host: str, wanted: str | None) -> str:
+def _pinned(url: str, host: str, expected_hash: str | None) -> str:
     """Return the PEM of the CA to trust for this gateway, or an empty string for the system's CAs.
-    This runs before any key is sent."""
+    ``expected_hash`` is the value of ``--ca-hash``; without it, the user must confirm an unknown
+    CA. This runs before any key is sent."""
     parts = urlsplit(url)
     earlier = profiles.load().with_gateway(url, reported=False)
-    saved = earlier.ca if earlier else ""
+    saved_ca = earlier.ca if earlier else ""
     if parts.scheme != "https":
-        if wanted is not None:
+        if expected_hash is not None:
             raise click.UsageError("--ca-hash needs an https URL")
         return ""
     port = parts.port or 443
     try:
-        if wanted is None and not pins.rejection(host, port, saved):
-            return saved
+        if expected_hash is None and not pins.rejection(host, port, saved_ca):
+            return saved_ca
         authority = pins.presented(host, port)
         reason = pins.rejection(host, port, authority)
     except OSError:
-        if wanted is None:
+        if expected_hash is None:
             # Go on: the request that follows either reports the problem, or gets through a proxy.
-            return saved
+            return saved_ca
         raise Unusable(f"{url} is not reachable, or does not speak TLS") from None
-    shown = f"sha256:{pins.hash_of(authority)}"
-    if wanted is not None and shown != f"sha256:{wanted.removeprefix('sha256:').lower()}":
+    actual_hash = f"sha256:{pins.hash_of(authority)}"
+    if (
+        expected_hash is not None
+        and actual_hash != f"sha256:{expected_hash.removeprefix('sha256:').lower()}"
+    ):
         raise Unusable(
-            f"{url} is not the cluster that you named: its CA has the hash {shown}. No key was sent"
+            f"{url} is not the cluster that you named: its CA has the hash {actual_hash}. "
+            "No key was sent"
         )
     if reason:
         advice = "use --ca FILE if the CA is your own"
         if "mismatch" in reason:
             advice = f"add {host} to gateway.tls_names of that node, or use another address"
         raise Unusable(f"the certificate of {url} is not accepted ({reason}); {advice}")
-    if wanted is None:
+    if expected_hash is None:
         unknown = (
-            f"{url} has {'ANOTHER CA than at the last login' if saved else 'a private CA'}, with "
-            f"the hash {shown}. Compare that with `torpor profile --ca-hash` on a node"
+            f"{url} has {'ANOTHER CA than at the last login' if saved_ca else 'a private CA'}, "
+            f"with the hash {actual_hash}. Compare that with `torpor profile --ca-hash` on a node"
         )
-        if saved or not sys.stdin.isatty():
+        if saved_ca or not sys.stdin.isatty():
             raise Unusable(f"{unknown}, and give it as --ca-hash")
         click.confirm(f"{unknown}. Is it the same?", abort=True)
     return authority
 
 
 def _host(url: str, *, allow_http: bool) -> str:
+    """Validate a gateway's URL, and return its host name."""
     try:
         parts = urlsplit(url)
         host = parts.hostname if parts.port != 0 else None

@@ -1,11 +1,11 @@
 """The ``torpor`` command, with which operators query and manage running nodes.
 
-Only the command that was named is loaded, so it answers at once. When it gets no answer, it
-prints one line with the cause and what to do, and has a non-zero exit code (R61). With ``--json``
-the output is one JSON document, for tools.
+Only the command that was named is imported, so it starts quickly. A command that fails prints one
+line with the cause and what to do, and has a non-zero exit code (R61). With ``--json`` the output
+is one JSON document, for tools.
 
-Exit codes: 0 answered; 1 the node refused; 2 no node is reachable.
-"""
+The exit code is 0 for success, 1 if the request was rejected, and 2 if no node is reachable or the
+key is not accepted."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from torpor.version import __version__
 _IN_SERVER: Final = ""
 SECTIONS: Final = {
     "Run": {
-        "up": (_IN_SERVER, "Run Torpor on this machine, with data that stays."),
+        "up": (_IN_SERVER, "Run Torpor on this machine, and keep its data."),
         "init": (_IN_SERVER, "Found a cluster, on its first machine."),
         "join": (_IN_SERVER, "Add this machine to a cluster, with a token."),
         "start": (_IN_SERVER, "Start this machine's node again."),
@@ -61,29 +61,30 @@ SECTIONS: Final = {
         ),
         "create": ("create_command:create", "Create an empty database."),
         "set": ("lifecycle_commands:set_", "Show or change the settings of a database."),
-        "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
-        "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
+        "sleep": ("lifecycle_commands:sleep", "Make a database hibernate now."),
+        "wake": ("lifecycle_commands:wake", "Wake a database before its next query."),
         "cancel": ("lifecycle_commands:cancel", "End the statements and sessions of a database."),
         "drop": ("lifecycle_commands:drop", "Drop a database."),
         "undrop": ("recovery:undrop", "Bring a dropped database back."),
         "recover": ("recovery:recover", "Recover databases that lost most of their machines."),
     },
     "Machines": {
-        "status": ("node_commands:status", "Show what is wrong, the backup and this node."),
+        "status": ("node_commands:status", "Show problems, the backup and this node."),
         "audit": ("audit_command:audit", "Show who has changed or accessed what."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
         "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
-        "backup": ("backup_commands:backup", "Do without a backup."),
+        "backup": ("backup_commands:backup", "Accept that the cluster has no backup."),
         "secret": ("secret_commands:secret", "Rotate the cluster secret."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
-        "plan": (_IN_SERVER, "Find out what machines a load needs."),
+        "plan": (_IN_SERVER, "Estimate which machines a given load needs."),
     },
 }
-"""The commands, by their section in ``torpor --help``. Each has its ``module:function`` in this
-package or :data:`_IN_SERVER`, and its line of help."""
-_PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
+"""The commands, grouped by their section in ``torpor --help``. Each has its location and its line
+of help. The location is ``module:function`` in this package, or :data:`_IN_SERVER` for a command in
+the server's package."""
+_LOCATIONS: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
 _REPLACED: Final = {
     "settings": "set",
     "dropped": "databases --dropped",
@@ -93,7 +94,7 @@ _REPLACED: Final = {
     "backup status": "status",
     "secret status": "status",
 }
-"""The commands of 0.3.0 that are gone, each with the command that does its work now."""
+"""The commands of release 0.3.0 that were removed, each with the command that replaces it."""
 
 
 def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
@@ -103,10 +104,12 @@ def _print_traceback(_kind: object, error: BaseException, _traceback: object) ->
 
 
 class _Commands(click.Group):
-    """Loads a command when it is named, and escapes its errors."""
+    """The top-level command group. It imports a subcommand only when that is used, and escapes
+    control characters in its error messages."""
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run the command. Click and Python print its errors, which may quote a tenant's text."""
+        """Run the command, and escape the error messages and tracebacks that Click and Python
+        print. They may quote a tenant's text, which must not control the terminal."""
         sys.excepthook = _print_traceback
         try:
             return super().invoke(ctx)
@@ -117,28 +120,29 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Raise UsageError for a command that is gone, and name its replacement."""
+        """Find the command that ``args`` name. For a command that was removed, raise a UsageError
+        that names its replacement."""
         for typed in (args[0], " ".join(args[:2])):
             if typed in _REPLACED and not ctx.resilient_parsing:
                 ctx.fail(f"torpor {typed} is no longer a command: use torpor {_REPLACED[typed]}")
         return super().resolve_command(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
-        return list(_PLACES)
+        return list(_LOCATIONS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
-        if cmd_name not in _PLACES:
+        if cmd_name not in _LOCATIONS:
             return None
-        if _PLACES[cmd_name] == _IN_SERVER:
+        if _LOCATIONS[cmd_name] == _IN_SERVER:
             command = server.load(cmd_name, cmd_name)
         else:
-            module, _, name = _PLACES[cmd_name].partition(":")
+            module, _, name = _LOCATIONS[cmd_name].partition(":")
             command = getattr(import_module(f"torpor.cli.{module}"), name)
         global_options.add_to(command)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
-        width = max(map(len, _PLACES))
+        width = max(map(len, _LOCATIONS))
         for heading, commands in SECTIONS.items():
             with formatter.section(heading):
                 formatter.write_dl([(n.ljust(width), line) for n, (_, line) in commands.items()])
@@ -159,13 +163,14 @@ def main() -> None:
 
 
 def run() -> None:
-    """Run the command in a process of its own."""
-    # httpx imports these if they are installed, which takes a quarter of a command's time. To
-    # Python, None is a module that is not installed.
+    """The entry point of the ``torpor`` executable. It changes the whole interpreter's imports and
+    garbage collection to save time, and then runs :func:`main`."""
+    # httpx imports these modules if they are installed, which takes a quarter of a command's time.
+    # An entry of None in sys.modules makes Python treat a module as not installed.
     for unused in ("httpx._main", "trio"):
         cast("dict[str, Any]", sys.modules).setdefault(unused, None)
     # Imports create many objects and no garbage, so collect less often than by default.
     gc.set_threshold(100_000)
-    # For the same reason, keep the collection at the exit away from everything that exists by then.
+    # For the same reason, exempt all objects that exist at exit from the final collection.
     atexit.register(gc.freeze)
     main(prog_name="torpor")

@@ -1,4 +1,5 @@
-"""``torpor mcp``: runs the server of :mod:`torpor.cli.mcp_server`, whose package is optional."""
+"""``torpor mcp``: runs the MCP server in :mod:`torpor.cli.mcp_server`. That module is imported only
+when the command runs, because it needs the optional package ``mcp``."""
 
 from __future__ import annotations
 

@@ -26,7 +26,8 @@ from torpor.version import __version__
 LIMIT: Final = 100
 """The default number of rows or names in a result. More would crowd out the agent's context."""
 VALUE_LENGTH: Final = 2_000
-"""The most characters of a text, or bytes of a BLOB, in a result."""
+"""The length at which a value in a result is truncated: characters for a text, and bytes for a
+BLOB."""
 
 _Name: TypeAlias = Annotated[str, Field(description="A name from list_databases.")]
 _Args: TypeAlias = Annotated[
@@ -45,12 +46,13 @@ _SCHEMA: Final = """
     SELECT type, name, sql FROM sqlite_schema
     WHERE sql IS NOT NULL AND tbl_name NOT GLOB 'sqlite_*'
     ORDER BY tbl_name, type != 'table', name"""
-_INSTEAD: Final = {
+_WRONG_TOOL_MESSAGES: Final = {
     "query": "this statement writes, and query only reads. Use execute, which is available if "
     "`torpor mcp` was started with --allow-writes",
     "execute": "this statement only reads. Use query",
 }
-"""Replaces the gateway's text for ``wrong-endpoint``, which names URLs."""
+"""The error message for the agent, by the tool's name, if the gateway responds with
+``wrong-endpoint``. The gateway's own message names URLs, and not tools."""
 
 
 @frozen
@@ -73,10 +75,10 @@ class _Tools:
         """Run a SQLite statement that only reads, and return its columns and rows. `row_count`
         counts all rows, also those beyond `limit`. A BLOB is returned as {"base64": ...}. A long
         value is returned as {"start": ..., "length": ...}; read the rest with substr()."""
-        found = self.client.database(database).query(
+        result = self.client.database(database).query(
             sql, args, consistency="strong", wake=False, at=at
         )
-        return _rows(found, limit)
+        return _rows(result, limit)
 
     def query_all(
         self, sql: str, match: str = "*", args: _Args = (), limit: _Limit = LIMIT
@@ -84,17 +86,17 @@ class _Tools:
         """Run one SELECT on every database whose name matches, with * for any characters, and
         return the rows of each. Aggregate in the SQL, because only `limit` rows are returned in
         all. `failed` names the databases that have no result. This needs an admin key."""
-        found = dict[str, object]()
+        results = dict[str, object]()
         failed = dict[str, object]()
         count = 0
         for item in self.client.query_all(sql, args, match=match):
             if item.rows is None:
                 failed[item.database] = item.error
             elif item.rows and count < limit:
-                found[item.database] = _rows(item.rows, limit - count)
+                results[item.database] = _rows(item.rows, limit - count)
             count += len(item.rows or ())
-        shown = {"failed": dict([*failed.items()][:LIMIT]), "failed_count": len(failed)}
-        return {"databases": found, "row_count": count} | shown
+        failures = {"failed": dict([*failed.items()][:LIMIT]), "failed_count": len(failed)}
+        return {"databases": results, "row_count": count} | failures
 
     def history(
         self, database: _Name, grep: str = "", before: str = "", limit: _Limit = 20
@@ -121,17 +123,18 @@ class _Tools:
     def restore_database(
         self, database: _Name, at: _At = None, before: str | None = None
     ) -> object:
-        """Put a database back to the state `at`, or to just `before` the write at a position. This
-        undoes all later writes, also those of others. A restore at `undo` brings them back."""
+        """Restore a database to the state `at`, or to just before the write at the position
+        `before`. This undoes all later writes, including those of other clients. To bring them
+        back, restore again with the result's `undo` as `at`."""
         return asdict(self.client.database(database).restore(at=at, before=before))
 
     def execute(self, database: _Name, sql: str, args: _Args = ()) -> object:
         """Run a SQLite statement that writes, or several that are separated by semicolons. Put
         them between BEGIN and COMMIT to apply all or none. A write to a name that does not exist
         may create that database."""
-        done = self.client.database(database).execute(sql, args, idempotency_key=True)
-        counts = {"rows_affected": done.rows_affected, "last_insert_id": done.last_insert_id}
-        return counts if done.returned is None else counts | _rows(done.returned, LIMIT)
+        result = self.client.database(database).execute(sql, args, idempotency_key=True)
+        counts = {"rows_affected": result.rows_affected, "last_insert_id": result.last_insert_id}
+        return counts if result.returned is None else counts | _rows(result.returned, LIMIT)
 
     def dry_run(self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT) -> object:
         """Return the rows that `execute` would change with this SQL, including those of triggers
@@ -153,16 +156,16 @@ class _Tools:
 
 
 def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -> MCPServer[Any]:
-    """An MCP server for the databases of the client's application.
+    """Return an MCP server for the databases of the client's application.
 
     Args:
-        client: Its key limits all tools, too.
+        client: The client that all tools use. They can do only what its key allows.
         writes: Add ``execute``, ``dry_run``, ``create_database``, ``fork_database`` and
             ``bookmark``.
         drop: Add ``drop_database``.
         restore: Add ``restore_database``.
     """
-    made = MCPServer[Any](
+    mcp_server = MCPServer[Any](
         "torpor",
         version=__version__,
         instructions=f"The SQLite databases of the application {client.app}. Each is separate, so "
@@ -171,7 +174,7 @@ def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -
     )
 
     def add(tool: Callable[..., object], **hints: Any) -> None:
-        made.add_tool(
+        mcp_server.add_tool(
             _as_text(tool),
             description=cleandoc(tool.__doc__ or ""),
             annotations=ToolAnnotations(open_world_hint=False, **hints),
@@ -190,7 +193,7 @@ def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -
         add(tools.restore_database, read_only_hint=False, destructive_hint=True)
     if drop:
         add(tools.drop_database, read_only_hint=False, destructive_hint=True)
-    return made
+    return mcp_server
 
 
 def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
@@ -206,17 +209,19 @@ def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
             advice = "This may have taken effect. Check with a read before you repeat it"
             raise ToolError(f"{error}. {advice}") from None
         except TorporError as error:
-            wrong = error.type == "wrong-endpoint"
-            raise ToolError(_INSTEAD[tool.__name__] if wrong else str(error)) from None
+            is_wrong_tool = error.type == "wrong-endpoint"
+            raise ToolError(
+                _WRONG_TOOL_MESSAGES[tool.__name__] if is_wrong_tool else str(error)
+            ) from None
         except ValueError as error:  # An argument has a value that SQLite cannot store.
             raise ToolError(str(error)) from None
 
     return call
 
 
-def _rows(found: Rows, limit: int) -> dict[str, object]:
-    rows = [[_shortened(value) for value in row] for row in found.rows[:limit]]
-    return {"columns": found.columns, "rows": rows, "row_count": len(found)}
+def _rows(result: Rows, limit: int) -> dict[str, object]:
+    rows = [[_shortened(value) for value in row] for row in result.rows[:limit]]
+    return {"columns": result.columns, "rows": rows, "row_count": len(result)}
 
 
 def _change(change: Change) -> object:

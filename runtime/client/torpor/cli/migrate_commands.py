@@ -1,4 +1,5 @@
-"""``torpor migrate``: one change of schema for all databases that match a pattern (R95)."""
+"""``torpor migrate``: applies schema migrations to all databases that match a pattern (R95). A
+pattern together with its migrations is called a set."""
 
 from __future__ import annotations
 
@@ -16,8 +17,8 @@ from torpor.managed import migration_files
 
 _POLL_S: Final = 0.3
 _REPORT_S: Final = 3.0
-"""A rollout that takes longer than this prints its progress at this interval, and is polled no more
-often, because each poll reads all databases that are awake."""
+"""Once a rollout has taken this many seconds, the command prints its progress, and polls only at
+this interval. Polls are expensive, because each reads all databases that are awake."""
 
 
 def _pattern(_context: click.Context, _parameter: click.Parameter, text: str | None) -> Any:
@@ -28,7 +29,7 @@ def _pattern(_context: click.Context, _parameter: click.Parameter, text: str | N
 
 
 def _match(*, required: bool = False) -> Callable[[Any], Any]:
-    default = "" if required else " It may be left out if there is one set."
+    default = "" if required else " It may be left out if there is only one migration set."
     return click.option(
         "--match",
         "which",
@@ -52,8 +53,8 @@ _folder: Final = click.argument(
 _baseline: Final = click.option(
     "--baseline",
     metavar="NAME",
-    help="The last migration of the databases that have tables and no record of any (`none` if "
-    "all are to run). Or the migration that is a squash of those that were pushed.",
+    help="For databases that have tables but no record of migrations: the last migration that "
+    "they already have, or `none`. After a squash: the migration that replaces the old ones.",
 )
 _no_wait: Final = click.option(
     "--no-wait", is_flag=True, help="Do not wait for the databases to finish."
@@ -73,12 +74,12 @@ def migrate() -> None:
 @_match(required=True)
 @_baseline
 @pass_admin
-def check(admin: Admin, which: dict[str, str], **what: Any) -> None:
-    """Rehearse the migrations on the data of every database. This changes nothing, and wakes none.
-    The exit code is 1 if they fail anywhere."""
+def check(admin: Admin, which: dict[str, str], **options: Any) -> None:
+    """Try the migrations on the data of every matching database. This changes nothing, and wakes no
+    database. The exit code is 1 if they fail on any database."""
     with progress("Rehearsing"):
-        answer = admin.request("migrate check", **which, **what)
-    admin.show(answer, *_rehearsal(answer))
+        answer = admin.request("migrate check", **which, **options)
+    admin.show(answer, *_rehearsal_lines(answer))
     if answer["failed"] or answer["new_database"]:
         raise click.exceptions.Exit(1)
 
@@ -91,24 +92,26 @@ def check(admin: Admin, which: dict[str, str], **what: Any) -> None:
 @click.option("--force", is_flag=True, help="Go on without the databases on which it fails.")
 @_no_wait
 @pass_admin
-def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **what: Any) -> None:
-    """Rehearse the migrations, then apply them: to one database, to ten, and to all that are awake
-    or would take long. From then on, every other database is migrated before its next statement,
-    new ones too. A failure pauses the rollout, and the exit code is 1."""
+def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **options: Any) -> None:
+    """Rehearse the migrations, then apply them in waves: to one database, to ten, and then to all
+    that are awake or whose migration would take long. From then on, every other database, including
+    a new one, is migrated before its next statement. A failure pauses the rollout, and the exit
+    code is 1."""
     admin.name_cluster()
     with progress("Rehearsing"):
-        answer = admin.request("migrate push", **which, **what)
-    lines = _rehearsal(answer["rehearsal"]) if answer["rehearsal"] else []
-    _finish(admin, which, answer, *lines, no_wait=no_wait)
+        answer = admin.request("migrate push", **which, **options)
+    lines = _rehearsal_lines(answer["rehearsal"]) if answer["rehearsal"] else []
+    _follow_rollout(admin, which, answer, *lines, no_wait=no_wait)
 
 
 @migrate.command()
 @_match()
 @pass_admin
 def status(admin: Admin, which: dict[str, str]) -> None:
-    """Show how many databases have each schema, and which have failed. This wakes none."""
+    """Show how many databases have each version of the schema, and on which a migration has failed.
+    This wakes no database."""
     answer = admin.request("migrate status", **which)
-    shown = [part for migration_set in answer for part in _status(migration_set)]
+    shown = [part for migration_set in answer for part in _format_status(migration_set)]
     admin.show(answer, *(shown or ["no migrations were pushed: see torpor migrate push"]))
 
 
@@ -117,9 +120,9 @@ def status(admin: Admin, which: dict[str, str]) -> None:
 @click.argument("migration")
 @pass_admin
 def baseline(admin: Admin, database: str, migration: str) -> None:
-    """Name the last migration that a database with tables and no record has, or `none` if all are
-    to run. The later ones are rehearsed now, and run before its next statement. For an import, give
-    the baseline first."""
+    """For a database that has tables but no record of its migrations, name the last migration that
+    it already has, or `none` if all have to run. The later migrations are rehearsed now, and run
+    before its next statement. For an import, give the baseline first."""
     app, slash, name = database.partition("/")
     if not slash:
         raise click.BadParameter(f"{database!r} is not APP/NAME, such as shop/t-1")
@@ -142,11 +145,13 @@ def pause(admin: Admin, which: dict[str, str]) -> None:
 @_no_wait
 @pass_admin
 def resume(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -> None:
-    """Continue a rollout that is paused. Databases that have failed are tried again, also after the
-    rollout has ended."""
+    """Continue a rollout that is paused, and retry the databases on which a migration has failed.
+    They are retried even if the rollout has ended."""
     which = _chosen(admin, which)
     admin.name_cluster()
-    _finish(admin, which, admin.request("migrate resume", **which, force=force), no_wait=no_wait)
+    _follow_rollout(
+        admin, which, admin.request("migrate resume", **which, force=force), no_wait=no_wait
+    )
 
 
 @migrate.command()
@@ -155,38 +160,43 @@ def resume(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -
 @_no_wait
 @pass_admin
 def undo(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -> None:
-    """Withdraw the last push, and restore each database that has it to the moment before. One with
-    later writes is listed and left as it is, and the exit code is 1. With --force those writes are
-    taken back too, and stay only in its history."""
+    """Withdraw the last push, and restore each database that it has migrated to the state just
+    before that. A database with later writes is listed and left as it is, and the exit code is 1.
+    With --force it is restored too, and those writes remain only in its history."""
     which = _chosen(admin, which)
     admin.name_cluster()
-    _finish(admin, which, admin.request("migrate undo", **which, force=force), no_wait=no_wait)
+    _follow_rollout(
+        admin, which, admin.request("migrate undo", **which, force=force), no_wait=no_wait
+    )
 
 
 @migrate.command()
 @_match(required=True)
 @pass_admin
 def forget(admin: Admin, which: dict[str, str]) -> None:
-    """Remove a set, for example to push it with another pattern. No database changes."""
+    """Remove a migration set (a pattern with its migrations), for example to push the migrations
+    again with another pattern. No database is changed."""
     admin.name_cluster()
     answer = admin.request("migrate forget", **which)
     admin.show(answer, answer["detail"])
 
 
 def _chosen(admin: Admin, which: dict[str, str]) -> dict[str, str]:
+    """Return the ``app`` and ``match`` of the migration set that ``--match`` names. Without that
+    option, return those of the only set, and raise UsageError unless there is exactly one."""
     if which["match"]:
         return which
-    found = admin.request("migrate status", app=which["app"])
-    if len(found) != 1:
+    sets = admin.request("migrate status", app=which["app"])
+    if len(sets) != 1:
         known = (
-            ", ".join(f"{migration_set['app']}/{migration_set['match']}" for migration_set in found)
+            ", ".join(f"{migration_set['app']}/{migration_set['match']}" for migration_set in sets)
             or "none"
         )
         raise click.UsageError(f"name a set with --match; the sets are: {known}")
-    return {"app": found[0]["app"], "match": found[0]["match"]}
+    return {"app": sets[0]["app"], "match": sets[0]["match"]}
 
 
-def _finish(
+def _follow_rollout(
     admin: Admin, which: dict[str, str], answer: Answered, *lines: str, no_wait: bool
 ) -> None:
     """Print the response, then show progress until the rollout or the undo has ended or paused. The
@@ -196,69 +206,80 @@ def _finish(
         return
     if not admin.as_json:
         admin.show(answer, *lines, answer["detail"])
-    now = _current(admin, which)
-    with progress("Databases", now["databases"], unit="items") as advance:
-        shown = 0
+    current = _current_status(admin, which)
+    with progress("Databases", current["databases"], unit="items") as advance:
+        counted = 0
         reported = ""
         is_long_at = time.monotonic() + _REPORT_S
-        while now["state"] in ("rolling", "undoing"):
-            advance(now["current"] - shown)
-            shown = now["current"]
+        while current["state"] in ("rolling", "undoing"):
+            advance(current["current"] - counted)
+            counted = current["current"]
             is_long = time.monotonic() > is_long_at
-            if is_long and not admin.as_json and now["detail"] != reported:
-                reported = now["detail"]
+            if is_long and not admin.as_json and current["detail"] != reported:
+                reported = current["detail"]
                 echo(line(reported), err=True)
             time.sleep(_REPORT_S if is_long else _POLL_S)
-            now = _current(admin, which)
-    admin.show(answer | {"status": now}, *_status(now))
+            current = _current_status(admin, which)
+    admin.show(answer | {"status": current}, *_format_status(current))
     undoes = click.get_current_context().command is undo
-    if now["state"] == "paused" or (undoes and now["failures"]):
+    if current["state"] == "paused" or (undoes and current["failures"]):
         raise click.exceptions.Exit(1)
-    if "number" in answer and now["target"] < answer["number"]:
+    if "number" in answer and current["target"] < answer["number"]:
         raise click.ClickException("the push was undone meanwhile")
 
 
-def _current(admin: Admin, which: dict[str, str]) -> Answered:
+def _current_status(admin: Admin, which: dict[str, str]) -> Answered:
+    """Return the current status of the migration set with this ``app`` and ``match``."""
     try:
-        found = admin.request("migrate status", **which)
+        sets = admin.request("migrate status", **which)
     except click.ClickException:
         echo("The cluster goes on without this command: see torpor migrate status.", err=True)
         raise
-    for migration_set in found:
+    for migration_set in sets:
         return migration_set
     raise click.ClickException("the set was removed meanwhile")
 
 
-def _rehearsal(found: Answered) -> list[str]:
+def _rehearsal_lines(rehearsal: Answered) -> list[str]:
+    """Return the lines that report the result of a rehearsal to the user."""
     summary = (
-        f"rehearsed on {found['databases']} databases in {found['seconds']:.1f} s: "
-        f"{found['behind']} lack schema {found['number']}, and it fails on {found['failed']}"
+        f"rehearsed on {rehearsal['databases']} databases in {rehearsal['seconds']:.1f} s: "
+        f"{rehearsal['behind']} lack schema {rehearsal['number']}, "
+        f"and it fails on {rehearsal['failed']}"
     )
     lines = [summary]
-    if found["slowest_seconds"] >= 1:
+    if rehearsal["slowest_seconds"] >= 1:
         lines.append(
-            f"{found['slowest']} takes longest: about {found['slowest_seconds']:.0f} s, since it "
-            f"changes {found['slowest_bytes'] / 1e6:.0f} MB; its other writes wait meanwhile"
+            f"{rehearsal['slowest']} takes longest: about {rehearsal['slowest_seconds']:.0f} s, "
+            f"since it changes {rehearsal['slowest_bytes'] / 1e6:.0f} MB; "
+            "its other writes wait meanwhile"
         )
-    # A node of 0.5 has no `sql_seconds`, and its timeout includes the replication.
-    if found.get("sql_seconds", found["slowest_seconds"]) > found["timeout_seconds"] / 2:
+    # A node of release 0.5 does not report `sql_seconds`. Its timeout also covers the replication,
+    # so the total time is compared.
+    if (
+        rehearsal.get("sql_seconds", rehearsal["slowest_seconds"])
+        > rehearsal["timeout_seconds"] / 2
+    ):
         lines.append(
-            f"warning: it fails after {found['timeout_seconds']:.0f} s, so raise "
+            f"warning: it fails after {rehearsal['timeout_seconds']:.0f} s, so raise "
             "gateway.migration_timeout on all nodes first"
         )
-    if found["adopted"]:
+    if rehearsal["adopted"]:
         lines.append(
-            f"{found['adopted']} had some of the migrations already, which do not run again"
+            f"{rehearsal['adopted']} had some of the migrations already, which do not run again"
         )
-    if found["new_database"]:
-        lines.append(f"! a new database: {line(found['new_database'])}")
-    lines += [f"! {failure['database']}: {line(failure['error'])}" for failure in found["failures"]]
+    if rehearsal["new_database"]:
+        lines.append(f"! a new database: {line(rehearsal['new_database'])}")
+    lines += [
+        f"! {failure['database']}: {line(failure['error'])}" for failure in rehearsal["failures"]
+    ]
     return lines + [
-        f"{drifted['database']} has drifted: {line(drifted['error'])}" for drifted in found["drift"]
+        f"{drifted['database']} has drifted: {line(drifted['error'])}"
+        for drifted in rehearsal["drift"]
     ]
 
 
-def _status(migration_set: Answered) -> list[Any]:
+def _format_status(migration_set: Answered) -> list[Any]:
     table = new_table("schema", "migration", "databases")
     names = dict(enumerate(list[str](migration_set["migrations"]), int(migration_set["first"])))
     for schema in migration_set["schemas"]:

@@ -23,7 +23,7 @@ def status(admin: Admin) -> None:
     """Show what is wrong in the cluster, worst first, and then the state of this node.
 
     With a backup, also show each node's bucket, its lag and its last restore test. After a rotation
-    of the cluster secret, show how far it is, and what an older secret still opens."""
+    of the cluster secret, show its progress, and what an older secret still gives access to."""
     answer = _cluster_status(admin)
     live = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
@@ -47,8 +47,8 @@ def status(admin: Admin) -> None:
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
         ("paused here", f"{answer['paused']} of those, because nobody writes to them"),
-        ("backup", _backup(answer)),
-        ("secret", _secret(answer)),
+        ("backup", _describe_backup(answer)),
+        ("secret", _describe_secret(answer)),
     ):
         lines.add_row(name, text)
     problems = [
@@ -59,7 +59,8 @@ def status(admin: Admin) -> None:
 
 
 def _cluster_status(admin: Admin) -> Answered:
-    """Request the status, and update the gateways of the profile that is in use."""
+    """Request and return the cluster's status. If a profile has selected the cluster, also save the
+    gateways that the status lists in that profile."""
     answer = admin.request("cluster status")
     if "gateways" not in answer:
         raise Failed(f"the node runs Torpor {answer['version']}: use the command of that release")
@@ -95,7 +96,7 @@ def nodes(admin: Admin) -> None:
         counts = peer.get("awake"), peer.get("leaders")
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
-            f"unhealthy: {peer['unhealthy']}" if peer["unhealthy"] else _yes(peer["live"]),
+            f"unhealthy: {peer['unhealthy']}" if peer["unhealthy"] else _yes_or_no(peer["live"]),
             peer["version"] or "unknown",
             last_seen,
             f"{peer['databases']}{', decommissioning' if peer['decommissioning'] else ''}",
@@ -111,9 +112,9 @@ def console(admin: Admin) -> None:
     """Print the link to the web console.
 
     On a node, the link signs in as an operator, at this node's gateway and until the node restarts.
-    Elsewhere it has no key, so that none that lasts gets into a browser's history."""
+    Elsewhere the link has no key, so that no long-lived key ends up in a browser's history."""
     if isinstance(admin.cluster, Remote):
-        # Only the choice among several gateways needs a key.
+        # Finding a gateway that responds needs a key. Without one, use the first gateway.
         urls = admin.gateways.urls if admin.cluster.key else admin.cluster.urls
         link = f"{urls[0]}/console/"
     else:
@@ -176,9 +177,10 @@ def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool
 )
 @pass_admin
 def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
-    """Move all databases of a node to others, while it serves on. Without PEER: of this node.
+    """Move all replicas of a node to other nodes, while it keeps serving. PEER defaults to this
+    node.
 
-    When it has none left, it can be stopped and retired."""
+    When the node has no replicas left, it can be stopped and retired."""
     answer = admin.request("decommission", peer=peer, undo=undo)
     admin.show(answer, answer["detail"])
 
@@ -217,7 +219,7 @@ def upgrade() -> None:
 @upgrade.command()
 @pass_admin
 def finalize(admin: Admin) -> None:
-    """Use the formats of the release that all nodes now run.
+    """Switch the cluster to the data and message formats of the release that all nodes now run.
 
     Until then, any node can go back to the previous release. Afterwards none can."""
     admin.name_cluster()
@@ -227,7 +229,7 @@ def finalize(admin: Admin) -> None:
 
 @click.group()
 def gateway() -> None:
-    """The processes that answer queries."""
+    """Manage the gateway's workers, which are the processes that answer queries."""
 
 
 @gateway.command()
@@ -247,15 +249,16 @@ def restart(admin: Admin) -> None:
     )
 
 
-def _secret(status: Answered) -> str:
-    """Describe the last rotation, without repeating what the status lists as a problem."""
+def _describe_secret(status: Answered) -> str:
+    """Return the text that describes the last rotation of the cluster secret. It leaves out what
+    the status already lists as a problem."""
     secret = status["secret"]
     problems = "\n".join(problem["text"] for problem in status["problems"])
     remaining = [f"- {text}" for text in secret["remaining"] if text not in problems]
     return "\n".join([secret["detail"], *remaining])
 
 
-def _backup(status: Answered) -> str:
+def _describe_backup(status: Answered) -> str:
     if not (bucket := status["bucket"]):
         waived = ", and an operator has waived the backup" if status["backup"]["waived"] else ""
         return f"(history.url is not set{waived})"
@@ -265,7 +268,8 @@ def _backup(status: Answered) -> str:
 
 
 def _backup_table(status: Answered) -> list[Table]:
-    """Return a table of each node's part in the backup, or nothing if no node has a bucket."""
+    """Return a list with one table of each node's bucket, backup lag and last restore test. The
+    list is empty if no node has a bucket."""
     reports = status["backup"]["nodes"]
     if not any(report["url"] for report in reports):
         return []
@@ -289,5 +293,5 @@ def _backup_cells(report: Mapping[str, Any]) -> tuple[str, str, str]:
     return report["url"], lag, f"{at}, {'passed' if report['passed'] else 'failed'}"
 
 
-def _yes(value: bool) -> str:
+def _yes_or_no(value: bool) -> str:
     return "yes" if value else "no"

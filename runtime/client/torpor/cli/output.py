@@ -1,4 +1,4 @@
-"""Prints text, so that it cannot control the terminal.
+"""Prints text with its control characters escaped, so that it cannot control the terminal.
 
 Tenants choose names, values and SQL, and through triggers also error messages. An escape sequence
 in any of them could clear the operator's screen, forge output or write to the clipboard. So the
@@ -20,7 +20,8 @@ def escaped(text: str) -> str:
 
 
 def line(text: str) -> str:
-    """Return the text escaped and on one line, so that it cannot pass for further output."""
+    """Return the text escaped, with each run of white space as one space. The result is a single
+    line, so untrusted text cannot imitate further lines of output."""
     return escaped(" ".join(text.split()))
 
 

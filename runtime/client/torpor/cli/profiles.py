@@ -1,4 +1,5 @@
-"""The clusters that ``torpor login`` has saved, in a file that only its owner can read."""
+"""Stores the profiles that ``torpor login`` saves, in a file that only its owner can read. A
+profile has the gateways, the API key and the CA of one cluster."""
 
 from __future__ import annotations
 
@@ -20,30 +21,34 @@ from torpor.cli.files import make_directory, sync_name
 
 @frozen
 class Profile:
-    """The gateways of one cluster, and the key that is sent to them and to no other."""
+    """A saved login: the gateways of one cluster, and the API key, which is sent only to those
+    gateways."""
 
     url: str = field(validator=instance_of(str))
-    """The first URL of the login. A profile of 0.3.0 has no other."""
+    """The first URL that was given to ``torpor login``. A profile saved by release 0.3.0 has only
+    this URL."""
     key: str = field(validator=instance_of(str), repr=False)
     ca: str = field(default="", validator=instance_of(str))
-    """PEM of the certificates to trust; empty for the system's."""
+    """The CA certificates to trust, in PEM. If this is empty, the system's CAs are trusted."""
     more_urls: tuple[str, ...] = field(
         default=(), converter=tuple[str, ...], validator=deep_iterable(instance_of(str))
     )
-    """The other URLs of the login."""
+    """The URLs after the first that were given to ``torpor login``."""
     reported: dict[str, str] = field(
         factory=dict[str, str],
         validator=deep_mapping(instance_of(str), instance_of(str), instance_of(dict)),
     )
-    """The gateways that the cluster has reported, by the peer id of their node."""
+    """The gateway URLs that the cluster has reported in its status, by the peer id of their
+    node."""
 
     @property
     def urls(self) -> tuple[str, ...]:
-        """All gateways, in the order in which they are tried."""
+        """The URLs of all gateways of this profile, in the order in which they are tried."""
         return tuple(dict.fromkeys((self.url, *self.more_urls, *self.reported.values())))
 
     def with_report(self, gateways: dict[str, str | None]) -> Profile:
-        """Return this profile with the ``gateways`` of a status. A node that has not responded
+        """Return a copy of this profile with the gateway URLs that a cluster's status has reported.
+        ``gateways`` has them by peer id, with None for a node that has not responded. Such a node
         keeps its address, and one that is no longer listed loses it.
 
         Behind a tunnel or a proxy, a node's address may lead from here to another cluster, which
@@ -71,18 +76,22 @@ class Profile:
 
 @define
 class Profiles:
+    """All saved profiles by name, and the name of the current one, which is empty if there is
+    none."""
+
     current: str = field(default="", validator=instance_of(str))
     profiles: dict[str, Profile] = Factory(dict[str, Profile])
 
     def named(self, name: str) -> Profile:
-        """Return a profile. Raises :class:`Unusable` if there is none of this name."""
+        """Return the profile with this name. Raises :class:`Unusable` if there is none."""
         if name not in self.profiles:
             raise Unusable(f"there is no profile {name}: see torpor profile")
         return self.profiles[name]
 
     def with_gateway(self, url: str, *, reported: bool) -> Profile | None:
-        """Return a profile whose login has named this gateway, preferably the current one. Failing
-        that, and if ``reported`` is true, return one whose cluster has reported the gateway."""
+        """Return a profile for which this URL was given to ``torpor login``, preferably the current
+        profile. Failing that, and if ``reported`` is true, return one whose cluster has reported
+        the URL. Otherwise return None."""
         names = sorted(self.profiles, key=lambda name: name != self.current)
         ordered = [self.profiles[name] for name in names]
         matching = [profile for profile in ordered if url in (profile.url, *profile.more_urls)]
@@ -119,8 +128,8 @@ def load() -> Profiles:
 
 
 def update_gateways(name: str, gateways: dict[str, str | None]) -> None:
-    """Save the ``gateways`` of a status in a profile. A failure is ignored, because the status must
-    also work where the file is read-only."""
+    """Save the gateway URLs that a cluster's status has reported in the profile ``name``. A failure
+    is ignored, because ``torpor status`` must also work where the profiles file is read-only."""
     with suppress(Unusable):
         saved = load()
         updated = saved.named(name).with_report(gateways)
@@ -130,7 +139,8 @@ def update_gateways(name: str, gateways: dict[str, str | None]) -> None:
 
 
 def save(profiles: Profiles) -> None:
-    """Replace the file atomically. It has mode 0600 from its creation. Raises :class:`Unusable`."""
+    """Replace the profiles file atomically. The new file has mode 0600 from its creation. Raises
+    :class:`Unusable`."""
     try:
         make_directory(path().parent, 0o700)
         with tempfile.NamedTemporaryFile("w", dir=path().parent, delete=False) as file:
@@ -144,7 +154,8 @@ def save(profiles: Profiles) -> None:
 
 
 def read_private(file: Path) -> str:
-    """The text of a file with a secret. Raises :class:`Unusable` if others have access to it."""
+    """Return the stripped text of a file that holds a secret. Raises :class:`Unusable` if it cannot
+    be read, or if other users have access to it."""
     try:
         if os.name == "posix" and file.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
             raise Unusable(f"{file} may be read by others: chmod 600 {file}")

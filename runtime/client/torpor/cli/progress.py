@@ -31,7 +31,7 @@ def progress(
     Args:
         label: What is happening, such as ``Restoring shop/t-42``.
         total: The amount of work. Without it, the bar only shows that the command is running.
-        unit: How the amount that is done is shown beside the bar. Empty: not at all.
+        unit: The unit in which the completed amount is shown. If it is empty, no amount is shown.
         doing: Returns the present step, which is shown after the label. Another thread calls it
             once a second.
 

@@ -13,6 +13,7 @@ from torpor.cli.errors import Failed, NodeRejected, Unusable
 from torpor.cli.progress import progress
 
 _AT_ONCE: Final = 8
+"""The number of databases that ``torpor recover`` recovers concurrently."""
 
 
 @click.command("undrop")
@@ -30,11 +31,11 @@ _AT_ONCE: Final = 8
     help="Go on even if most of its nodes are missing. It may then lack writes.",
 )
 @pass_admin
-def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None:
+def undrop(admin: Admin, database: str, into: str | None, **options: object) -> None:
     """Bring a dropped database back, with every write that it had."""
     named = name_of(database)
     into = into and into.removeprefix(f"{named['app']}/")
-    if how["replace"]:
+    if options["replace"]:
         admin.name_cluster()
 
     def doing() -> str:
@@ -42,9 +43,9 @@ def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None
 
     with progress(f"Undropping {database}", doing=doing):
         try:
-            answer = admin.request("undrop", into=into, **named, **how)
+            answer = admin.request("undrop", into=into, **named, **options)
         except NodeRejected as error:
-            if error.problem == "not-empty" and not how["replace"]:
+            if error.problem == "not-empty" and not options["replace"]:
                 raise Failed(f"{error.message} (--replace, or --into NAME)") from None
             raise
     admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")
@@ -68,25 +69,27 @@ def recover(
     without_bucket: bool,
     yes: bool,
 ) -> None:
-    """Continue a database after half of its machines or more were lost for good, from the newest
-    copy that another machine or the bucket has. Retire those machines first."""
+    """Bring a database back into service after half of its machines or more were lost permanently.
+    It continues from the newest copy that another machine or the bucket has. Retire the lost
+    machines first."""
     if every == bool(database):
         raise click.UsageError("give APP/NAME, or --all")
     named = name_of(database) if database else {"all": True}
-    found: list[dict[str, Any]] = admin.request(
+    needing_recovery: list[dict[str, Any]] = admin.request(
         "recover", dry_run=True, without_bucket=without_bucket, **named
     )
-    if dry_run or (every and not found):
+    if dry_run or (every and not needing_recovery):
         lines = [
-            f"{entry['app']}/{entry['name']} needs a recovery: {entry['detail']}" for entry in found
+            f"{entry['app']}/{entry['name']} needs a recovery: {entry['detail']}"
+            for entry in needing_recovery
         ]
-        admin.show(found, *lines or ["No database needs a recovery."])
+        admin.show(needing_recovery, *lines or ["No database needs a recovery."])
         return
-    which = database or f"{len(found)} databases"
-    admin.confirm(f"Writes that only the lost machines had are lost. Recover {which}?", yes=yes)
+    subject = database or f"{len(needing_recovery)} databases"
+    admin.confirm(f"Writes that only the lost machines had are lost. Recover {subject}?", yes=yes)
 
-    def recover_database(which: Mapping[str, Any]) -> dict[str, Any]:
-        named = {"app": which["app"], "name": which["name"]}
+    def recover_database(entry: Mapping[str, Any]) -> dict[str, Any]:
+        named = {"app": entry["app"], "name": entry["name"]}
         try:
             return admin.request("recover", without_bucket=without_bucket, **named)[0]
         except Unusable:
@@ -95,12 +98,12 @@ def recover(
             return named | {"recovered": False, "detail": rejected.message}
 
     results: list[dict[str, Any]] = []
-    wanted = found if every else [named]
+    to_recover = needing_recovery if every else [named]
     with (
-        progress("Recovering", len(wanted), unit="items") as advance,
+        progress("Recovering", len(to_recover), unit="items") as advance,
         ThreadPoolExecutor(_AT_ONCE) as threads,
     ):
-        for result in threads.map(recover_database, wanted):
+        for result in threads.map(recover_database, to_recover):
             results.append(result)
             advance(1)
     admin.show(results, *map(_line, results))

@@ -17,7 +17,7 @@ from torpor.cli.rpc import all_pages
 
 _DROPPED: Final = "it is dropped; torpor undrop brings it back within history.keep"
 _PROBE_S: Final = 3.0
-"""Seconds within which a gateway must respond, or the next one is preferred."""
+"""Seconds within which a gateway must respond to a probe. Otherwise the next gateway is tried."""
 
 
 @frozen
@@ -34,31 +34,33 @@ class Gateways:
     """The TLS context for https addresses. With None, the system's certificates are trusted."""
 
     def client(self, app: str | None = None, **options: Any) -> Client:
-        """Return a client with these options. Raises :class:`Unusable` if a URL or the key is
-        malformed."""
+        """Return a client of the application ``app`` for these gateways. ``options`` are passed on
+        to :class:`~torpor.Client`. Raises :class:`Unusable` if a URL or the key is malformed."""
         try:
             return Client(app, self.urls, self.key, tls=self.tls, **options)
         except ValueError as error:
             raise Unusable(str(error)) from None
 
     def only(self, url: str) -> Gateways:
-        """Return one of the gateways, for a request that no other may answer."""
+        """Return a copy that has only the gateway at ``url``, for a request that must not fail over
+        to another gateway."""
         return evolve(self, urls=(url,))
 
     def request(self, do: str, arguments: dict[str, object]) -> Any:
-        """Run the operation ``do``, as :func:`torpor.cli.rpc.request` does through a node's
-        socket. Raises :class:`Failed`."""
+        """Run the management operation named ``do`` through a gateway, and return the decoded
+        response, as :func:`torpor.cli.rpc.request` does through a node's socket. Raises
+        :class:`Failed`."""
         operation = OPERATIONS[do]
         # A drop has no endpoint in the management API. It uses the one that applications use.
         drops = do == "drop"
         client = self.client(str(arguments["app"]) if drops else None)
 
-        def send(given: dict[str, Any]) -> tuple[Any, str]:
+        def send(page_arguments: dict[str, Any]) -> tuple[Any, str]:
             if drops:
-                drop = calls.drop(given["name"], given["incarnation"] or None)
+                drop = calls.drop(page_arguments["name"], page_arguments["incarnation"] or None)
                 client.request(drop, operation.timeout_s + 5)
                 return {"detail": _DROPPED}, ""
-            call = calls.manage(operation.method, operation.path, given, json.loads)
+            call = calls.manage(operation.method, operation.path, page_arguments, json.loads)
             answer = client.request(call, operation.timeout_s + 5)
             if operation.many:
                 return answer["items"], answer["next_cursor"] or ""
@@ -72,7 +74,7 @@ class Gateways:
                 advice = f"None of the {len(self.urls)} gateways of the profile is reachable"
             raise Unusable(f"{error.detail}. {advice}") from None
         except (Unauthorized, Forbidden) as error:
-            raise Unusable(error.detail + _source_of(self.key)) from None
+            raise Unusable(error.detail + _key_source_hint(self.key)) from None
         except TorporError as error:
             unknown = (
                 "; it may have taken effect, so check before you repeat it"
@@ -97,7 +99,7 @@ def of_cluster(cluster: Remote) -> Gateways:
             f"no key for {urls[0]}: give --key-file, use torpor login URL, or set TORPOR_URL to "
             "this address and TORPOR_KEY to its key"
         )
-    gateways = Gateways(urls, cluster.key, _trusting(cluster.ca))
+    gateways = Gateways(urls, cluster.key, _tls_context(cluster.ca))
     if len(urls) > 1:
         for index, url in enumerate(urls):
             if _responds(gateways.only(url)):
@@ -106,9 +108,10 @@ def of_cluster(cluster: Remote) -> Gateways:
 
 
 def of_node(access: dict[str, str], key: str) -> Gateways:
-    """Return the gateway of a local node. ``access`` is the node's response to the operation
-    ``gateway``, whose key is used if ``key`` is empty."""
-    tls = _trusting(access["certificate"])
+    """Return the gateway of a node on this machine. ``access`` is that node's response to the
+    operation ``gateway``: a URL, a certificate and an operator key. The operator key is used if
+    ``key`` is empty."""
+    tls = _tls_context(access["certificate"])
     if tls is not None:
         # The certificate is for the gateway's public name, not for its address on this machine. So
         # exactly the one that the node has reported is trusted, under any name.
@@ -128,16 +131,19 @@ def _responds(gateway: Gateways) -> bool:
     return True
 
 
-def _trusting(ca: str) -> ssl.SSLContext | None:
-    """Return a context that trusts only these certificates (PEM), or None for the system's."""
+def _tls_context(ca: str) -> ssl.SSLContext | None:
+    """Return a TLS context that trusts only the certificates in ``ca`` (PEM). If ``ca`` is empty,
+    return None, which stands for the system's CAs."""
     try:
         return ssl.create_default_context(cadata=ca) if ca else None
     except (ssl.SSLError, TypeError):
         raise Unusable("the CA's file holds no certificate in PEM") from None
 
 
-def _source_of(key: str) -> str:
-    """Return a hint if ``key`` is from the environment, where a forgotten one hides a login."""
+def _key_source_hint(key: str) -> str:
+    """Return a sentence to append to an authentication error if ``key`` came from ``TORPOR_KEY``,
+    and otherwise an empty string. A forgotten environment variable can override the user's
+    login."""
     if key != os.environ.get("TORPOR_KEY"):
         return ""
     return ". The key came from TORPOR_KEY: give --profile for a login, or --data-dir on a node"

@@ -11,7 +11,7 @@ first of these names the cluster:
 A key goes only to the cluster that it was given for. The key of a profile or of a local node goes
 to its own gateways, and ``TORPOR_KEY`` goes to ``TORPOR_URL``.
 
-Every command loads this file. So it loads other code only where that is used.
+Every command loads this file, so it avoids imports that are slow to load.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ DATA_DIR: Final = Path("data")
 """The default of ``node.data_dir``. It is repeated here, because loading the settings takes longer
 than most commands do."""
 STORE: Final = "torpor.db"
-"""Each node has this file in its data directory."""
+"""The file name of a node's metadata store. Its presence identifies a data directory."""
 _PROBE_S: Final = 3.0
 """Seconds for which a command waits for a local node that the user has not named. That node may be
 suspended, as after Ctrl-Z in ``torpor up``, and must not hold up commands to another cluster."""
@@ -66,8 +66,9 @@ class Options:
 
 @frozen
 class Local:
-    """The cluster of a node on this machine. Its gateway gets ``key``, or if that is empty, the
-    operator key that the node hands out on its control socket."""
+    """A cluster that is reached through the node in ``data_dir`` on this machine. Requests to its
+    gateway use ``key`` or, if that is empty, the operator key that the node hands out on its
+    control socket."""
 
     data_dir: Path
     key: str = field(default="", repr=False)
@@ -93,15 +94,16 @@ class Remote:
 
 
 def resolve(options: Options) -> Local | Remote:
-    """Return the cluster for these options. If nothing names one, this is the default data
-    directory, in which no node responds. Raises ClickException if the choice is ambiguous."""
+    """Return the cluster that the options, the environment or the defaults select. If there is
+    neither a local node nor a current profile, the result is the default data directory, where
+    requests will find no node. Raises ClickException if the choice is ambiguous."""
     key = options.given_key()
     return _from_options(options, key) or _from_environment(key) or _default(key)
 
 
 def _from_options(options: Options, key: str) -> Local | Remote | None:
-    named = (options.url, options.profile, options.data_dir or options.config)
-    if sum(value is not None for value in named) > 1:
+    selectors = (options.url, options.profile, options.data_dir or options.config)
+    if sum(value is not None for value in selectors) > 1:
         raise click.UsageError("give only one of --url, --profile, and --data-dir or --config")
     if options.url is not None:
         return _at_url(options.url.rstrip("/"), key)
@@ -125,12 +127,14 @@ def _from_environment(key: str) -> Local | Remote | None:
     if profile and data_dir:
         raise Unusable("TORPOR_PROFILE and TORPOR_DATA_DIR are both set: unset one")
     if profile:
-        # TORPOR_URL is no contradiction, because it may be set for an application in this shell.
+        # TORPOR_URL is ignored here and is not an error, because it may be set for an application
+        # in this shell.
         return _of_profile(profile, key)
     if not url:
         return _of_node(Path(data_dir), key) if data_dir else None
-    # `torpor up` has its user export an application's key, with which `torpor status` would be
-    # forbidden. So a URL that leads to the local node counts as that node.
+    # `torpor up` tells its user to export TORPOR_URL with an application's key, which may not run
+    # `torpor status`. So a URL that leads to the local node selects that node, whose control socket
+    # needs no key.
     directory = Path(data_dir) if data_dir else _default_data_dir()
     if _serves(directory, url, timeout_s=None if data_dir else _PROBE_S):
         return Local(directory.absolute(), key or _environment_key())
@@ -162,8 +166,8 @@ def _default(key: str) -> Local | Remote:
 
 
 def _at_url(url: str, key: str) -> Remote:
-    """Return the cluster behind one gateway. A profile with that gateway supplies the CA, and the
-    key if none is given."""
+    """Return the cluster that is reached through the gateway at ``url``. If a saved profile has
+    that gateway, it supplies the CA, and also the key if none is given."""
     if not key and _environment_url() in ("", url):
         key = _environment_key()
     # A cluster can report any address as its own. Such a report must not decide which CA is

@@ -25,8 +25,9 @@ from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "ndjson", "line")
 _NEEDS_QUOTES: Final = re.compile(r'[",\r\n]')
-"""Before Python 3.13, the module csv would not quote a carriage return here, so that a value could
-begin a row of its own."""
+"""Matches the characters for which a CSV field must be quoted. The csv module is not used, because
+before Python 3.13 it would not quote a carriage return here, and a value could then begin a row of
+its own."""
 
 
 def write(
@@ -43,7 +44,7 @@ def write(
         for column in table.columns:
             column.overflow = "fold"
         for row in rows:
-            table.add_row(*map(_shown, row))
+            table.add_row(*map(_format_value, row))
         console.print(table)
     elif mode == "csv":
         for row in chain([columns], rows):
@@ -62,7 +63,7 @@ def write(
         width = max(map(len, headings), default=0)
         for row in rows:
             lines = (
-                f"{name:>{width}} = {_shown(value)}"
+                f"{name:>{width}} = {_format_value(value)}"
                 for name, value in zip(headings, row, strict=True)
             )
             out.write("\n".join(lines) + "\n\n")
@@ -80,11 +81,12 @@ def _json_object(keys: Sequence[str], row: Sequence[Value]) -> str:
     text = json.dumps(dict(zip(keys, map(json_value, row), strict=True)), ensure_ascii=False)
     if text.isprintable():
         return text
-    # JSON allows the control characters from U+007F on, which terminals obey too.
+    # json.dumps leaves the control characters from U+007F on unescaped, and terminals interpret
+    # those too.
     return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
-def _shown(value: Value) -> str:
+def _format_value(value: Value) -> str:
     if value is None:
         return "NULL"
     if isinstance(value, bytes):

@@ -18,7 +18,8 @@ SOCKET: Final = "control.sock"
 
 
 class Rejected(Exception):
-    """The node has rejected a request. The text is one line, and ``problem`` is its type."""
+    """The node has rejected a request. The message is one line, and ``problem`` is the error's
+    type, such as ``not-empty``."""
 
     def __init__(self, detail: str, problem: str) -> None:
         super().__init__(detail)
@@ -26,7 +27,8 @@ class Rejected(Exception):
 
 
 class Unreachable(Exception):
-    """No node answers at that data directory. The text is one line: the cause and what to do."""
+    """No node responds on the control socket of a data directory. The message is one line, with the
+    cause and what to do."""
 
 
 def request(data_dir: Path, do: str, **arguments: object) -> Any:
@@ -48,14 +50,18 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
     return all_pages(partial(exchange, data_dir, do), arguments)
 
 
-def all_pages(send: Callable[[dict[str, Any]], tuple[Any, str]], given: dict[str, Any]) -> Any:
-    """Call ``send``, which returns a result and a cursor, until a listing is complete."""
-    arguments = {name: value for name, value in given.items() if value is not None}
+def all_pages(
+    send: Callable[[dict[str, Any]], tuple[Any, str]], all_arguments: dict[str, Any]
+) -> Any:
+    """Send a request, follow its cursors, and return the results of all pages joined, up to the
+    argument ``limit``. ``send`` takes the arguments and returns a result and the next cursor, which
+    is empty after the last page. Arguments that are None are left out."""
+    arguments = {name: value for name, value in all_arguments.items() if value is not None}
     result, cursor = send(arguments)
     limit = arguments.get("limit")
     while cursor and (limit is None or len(result) < int(limit)):
-        left = {} if limit is None else {"limit": int(limit) - len(result)}
-        more, cursor = send(arguments | left | {"cursor": cursor})
+        remaining = {} if limit is None else {"limit": int(limit) - len(result)}
+        more, cursor = send(arguments | remaining | {"cursor": cursor})
         result += more
     return result
 
@@ -79,7 +85,7 @@ def exchange(
                 received += more
     except PermissionError:
         raise Unreachable(
-            f"{data_dir / SOCKET} belongs to another user; be that user, or root"
+            f"{data_dir / SOCKET} belongs to another user; run the command as that user, or as root"
         ) from None
     except (FileNotFoundError, NotADirectoryError, ConnectionRefusedError):
         raise Unreachable(
@@ -96,8 +102,9 @@ def exchange(
 
 @contextlib.contextmanager
 def short(directory: Path) -> Generator[str]:
-    """A short name for the directory. A Unix socket's address has room for 108 bytes only, and the
-    directory's own name may be longer."""
+    """Yield a short path for the directory, under ``/proc/self/fd``, which is valid within the
+    block. A Unix socket's address has room for only 108 bytes, and the directory's real path may be
+    longer."""
     fd = os.open(directory, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{fd}"

@@ -1,5 +1,5 @@
-"""Prints tables and styled text. This is apart from :mod:`torpor.cli.output`, because rich takes
-long to load, and many commands do not need it."""
+"""Prints tables and styled text with rich. This is separate from :mod:`torpor.cli.output`, because
+rich takes long to load, and many commands do not need it."""
 
 from __future__ import annotations
 

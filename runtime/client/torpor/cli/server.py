@@ -1,4 +1,5 @@
-"""Finds the parts of the command that the server's package provides."""
+"""Loads the commands and functions that ``torpor`` takes from the server's package, if that is
+installed."""
 
 from __future__ import annotations
 
@@ -8,17 +9,19 @@ from typing import Any, Final
 from torpor.cli.errors import Unusable
 
 _GROUP: Final = "torpor.cli"
-"""The group of the server's entry points. The client cannot import the server by its name, because
-an application may have a package ``runtime`` of its own."""
+"""The entry point group in which the server's package registers its commands. The client cannot
+import the server by its name, because an application may have a package ``runtime`` of its own."""
 
 
 def load(name: str, needed_by: str) -> Any:
-    """Return the object of an entry point. Raises :class:`Unusable` without the server.
-    ``needed_by`` is what the user has typed after ``torpor``, and appears in that error."""
+    """Load and return the server's entry point ``name``. Raises :class:`Unusable` if the server's
+    package is not installed. ``needed_by`` is what the user has typed after ``torpor``, and appears
+    in that error."""
     from importlib.metadata import entry_points
 
     for entry_point in entry_points(group=_GROUP, name=name):
-        if not sys.modules.get("trio", sys):  # See `torpor.cli.main.run`.
+        # `torpor.cli.main.run` blocks the import of trio with a None, but the server needs trio.
+        if not sys.modules.get("trio", sys):
             del sys.modules["trio"]
         return entry_point.load()
     raise Unusable(

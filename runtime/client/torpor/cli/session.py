@@ -24,12 +24,12 @@ from torpor.dbapi_errors import Error
 from torpor.errors import error_of
 
 HELP: Final = """\
-.tables           the tables
-.schema [TABLE]   how they were declared
-.mode MODE        table, csv, json, ndjson or line
-.timing on|off    how long a statement takes, seen from here
-.help             this
-.quit             leave (also Ctrl-D)
+.tables           list the tables
+.schema [TABLE]   show the CREATE statement of all tables, or of one
+.mode MODE        set the output format: table, csv, json, ndjson or line
+.timing on|off    show how long each statement takes, including the network
+.help             show this text
+.quit             leave the shell (also Ctrl-D)
 A statement ends with a semicolon. Each one is committed when it has run, unless BEGIN
 came before: then COMMIT or ROLLBACK ends the transaction."""
 
@@ -40,19 +40,20 @@ _TABLES: Final = r"""
 
 
 class Quit(Exception):
-    """The user wants to leave."""
+    """Raised by ``.quit`` and ``.exit`` to end the shell."""
 
 
 @define(eq=False)
 class Session:
-    """The database, and how its results are shown."""
+    """One session of the SQL shell: its connection to a database, and the settings for printing
+    results."""
 
     target: Target
     client: Client
     connection: Connection
     console: Output
     mode: str = "table"
-    """One of :data:`torpor.cli.results.MODES`."""
+    """The output format, which is one of :data:`torpor.cli.results.MODES`."""
     timing: bool = False
     """Whether to show how long each statement takes."""
     at: str | None = None
@@ -60,8 +61,8 @@ class Session:
     set, each statement is a request of its own, and does not use ``connection``."""
 
     def run(self, text: str) -> None:
-        """Run a statement, or one of the shell's own commands. Raises
-        :class:`~torpor.cli.target.Failed` and :class:`Quit`."""
+        """Run an SQL statement or a dot command such as ``.tables``, and print its result. Raises
+        :class:`Failed` for an error, and :class:`Quit` for ``.quit``."""
         try:
             if text.startswith("."):
                 self._command(*text[1:].rstrip(";").split())
@@ -74,7 +75,7 @@ class Session:
         except TorporError as error:
             raise failed(error) from None
 
-    def _past(self, sql: str) -> Rows:
+    def _query_earlier_state(self, sql: str) -> Rows:
         with progress(f"Reading {self.at}"):
             database = self.client.database(self.target.database)
             return database.query(sql, at=self.at, timeout=LATE_S)
@@ -82,11 +83,11 @@ class Session:
     def _statement(self, text: str) -> None:
         began = time.monotonic()
         if self.at is not None:
-            found = self._past(text)
+            result = self._query_earlier_state(text)
             took = time.monotonic() - began
-            if found.columns:
-                results.write(self.console, self.mode, found.columns, found.rows)
-            self._timed(took)
+            if result.columns:
+                results.write(self.console, self.mode, result.columns, result.rows)
+            self._print_timing(took)
             return
         with closing(self.connection.execute(text)) as cursor:
             took = time.monotonic() - began
@@ -95,9 +96,9 @@ class Session:
                 results.write(self.console, self.mode, columns, cursor)
             elif cursor.rowcount >= 0 and self.mode == "table" and self.console.is_terminal:
                 self.console.print(f"{cursor.rowcount} rows affected")
-        self._timed(took)
+        self._print_timing(took)
 
-    def _timed(self, took: float) -> None:
+    def _print_timing(self, took: float) -> None:
         if self.timing:
             self.console.print(f"{took * 1000:.1f} ms")
 
@@ -110,9 +111,9 @@ class Session:
             case ("tables",):
                 for table in self._schema():
                     self.console.print(line(table))
-            case ("schema", *wanted) if len(wanted) < 2:
+            case ("schema", *names) if len(names) < 2:
                 for table, sql in self._schema().items():
-                    if not wanted or table == wanted[0]:
+                    if not names or table == names[0]:
                         self.console.print(sql.replace("\r\n", "\n") + ";", soft_wrap=True)
             case ("mode", mode) if mode in results.MODES:
                 self.mode = mode
@@ -124,7 +125,8 @@ class Session:
                 )
 
     def names(self) -> tuple[str, ...]:
-        """The names of tables and columns. Empty when the database is unavailable."""
+        """Return the names of the database's tables and columns, for completion. The result is
+        empty if the schema cannot be read."""
         try:
             tables = self.client.database(self.target.database).schema().tables
         except TorporError:
@@ -137,5 +139,5 @@ class Session:
         """Return the CREATE statement of each table, by name. The schema is read in the session, so
         it includes temporary and uncommitted tables."""
         if self.at is not None:
-            return {str(name): str(sql) for name, sql in self._past(_TABLES).rows}
+            return {str(name): str(sql) for name, sql in self._query_earlier_state(_TABLES).rows}
         return dict(self.connection.execute(_TABLES))

@@ -15,34 +15,37 @@ _ROW: Final = re.compile(
     r"""(INSERT INTO (?:\w++|(?:"[^"]*+")++) VALUES)"""
     r"(\((?:[Xx]?'[^']*+'|[-+.,()\deE]|NULL|replace\(|char\()++);"
 )
-"""A row as a dump of sqlite3 writes it. It has only constants, so no row depends on another."""
+"""Matches an INSERT of one row as a sqlite3 dump writes it. Such a row has only constants, so it
+cannot depend on an earlier row, and several can be joined into one statement."""
 _COMMENTS: Final = re.compile(r"\A(?:\s++|--[^\n]*+|/\*.*?\*/)*+", re.DOTALL)
-_JOINED: Final = 30_000
-"""The most characters of rows in one statement. In UTF-8 that is less than a gateway accepts."""
+_MAX_JOINED_CHARACTERS: Final = 30_000
+"""The maximum number of characters of rows that are joined into one INSERT. Even in UTF-8, that is
+less than a gateway accepts."""
 
 
 def complete(text: str) -> bool:
-    """Whether the text ends with a complete statement."""
+    """Return whether the text ends with a complete SQL statement."""
     return sqlite3.complete_statement(text)
 
 
 def statements(lines: Iterable[str]) -> Iterator[str]:
-    """Give each statement as soon as it is complete. The last one may lack its semicolon. A line
-    that begins with a dot, between two statements, is a command of the shell."""
-    held = ""
+    """Yield each SQL statement in the input as soon as it is complete. The last one may lack its
+    semicolon. A line between two statements that begins with a dot is a shell command, and is
+    yielded by itself."""
+    pending = ""
     for line in (line for text in lines for line in text.splitlines(keepends=True)):
-        if line.lstrip().startswith(".") and not _bare(held):
+        if line.lstrip().startswith(".") and not _without_leading_comments(pending):
             yield line.strip()
-            held = ""
+            pending = ""
         else:
-            *ended, held = _split(held + line)
-            yield from ended
-    if last := _bare(held):
+            *completed, pending = _split(pending + line)
+            yield from completed
+    if last := _without_leading_comments(pending):
         yield last
 
 
-def _bare(text: str) -> str:
-    """The text without the comments before it."""
+def _without_leading_comments(text: str) -> str:
+    """Return the text without its leading comments and its surrounding white space."""
     return _COMMENTS.sub("", text).strip()
 
 
@@ -50,29 +53,34 @@ def joined(script: Iterable[str], in_transaction: Callable[[], bool]) -> Iterato
     """Yield the statements of a script, joining consecutive rows of a dump into one INSERT. One
     request for each row would take longer than a transaction may last. Outside a transaction
     nothing is joined, because each row must commit by itself."""
-    into = ""
+    insert_prefix = ""
     rows = ""
     for statement in script:
         row = _ROW.fullmatch(statement) if in_transaction() else None
-        if rows and (row is None or row[1] != into or len(rows) + len(row[2]) > _JOINED):
-            yield into + rows
+        if rows and (
+            row is None
+            or row[1] != insert_prefix
+            or len(rows) + len(row[2]) > _MAX_JOINED_CHARACTERS
+        ):
+            yield insert_prefix + rows
             rows = ""
         if row is None:
             yield statement
         else:
-            into, rows = row[1], f"{rows},{row[2]}" if rows else row[2]
+            insert_prefix, rows = row[1], f"{rows},{row[2]}" if rows else row[2]
     if rows:
-        yield into + rows
+        yield insert_prefix + rows
 
 
 def _split(text: str) -> Iterator[str]:
-    """The complete statements, and then the rest of the text."""
+    """Yield the complete statements in the text. The last item is always the remaining text, which
+    may be empty."""
     begin = 0
     at = text.find(";")
     while at >= 0:
         if complete(text[begin : at + 1]):
-            if _bare(text[begin:at]):
-                yield _bare(text[begin : at + 1])
+            if _without_leading_comments(text[begin:at]):
+                yield _without_leading_comments(text[begin : at + 1])
             begin = at + 1
         at = text.find(";", at + 1)
     yield text[begin:]

@@ -1,4 +1,5 @@
-"""The database, or the pattern of databases, on which a command works through a gateway."""
+"""Identifies the database, or the pattern of databases, on which a command works, and connects to
+it through a gateway. The options and error handling that such commands share are here too."""
 
 from __future__ import annotations
 
@@ -29,14 +30,15 @@ from torpor.cli.output import echo, line
 from torpor.cli.remote import Gateways
 
 LATE_S: Final = 600.0
-"""The time limit for a request that may copy a whole database."""
+"""The timeout in seconds for a request that may have to copy a whole database."""
 _POSITION: Final = re.compile(r"[0-9]{1,9}\.[0-9]+")
 _DATE: Final = re.compile(r"[0-9]{4}-")
 
 
 @frozen
 class Target:
-    """A database of an application, and the gateways that lead to it."""
+    """The database on which a command works, with its application and the gateways through which it
+    is reached. With ``--match``, ``database`` is a pattern of names."""
 
     app: str
     database: str
@@ -56,7 +58,8 @@ class Target:
 
     @contextmanager
     def connected(self) -> Generator[Client]:
-        """Yield a client of the application, with errors as in :meth:`opened`."""
+        """Yield a connected client of the application. A ``TorporError`` within the block is raised
+        as :class:`Failed`, which ends the command."""
         try:
             with self.client() as client:
                 yield client
@@ -66,13 +69,13 @@ class Target:
             raise failed(error) from None
 
     def doing(self) -> str:
-        """Return the present step of the database's import, fork or restore. Raises
-        :class:`Failed`."""
+        """Return a description of the current step of the database's import, fork or restore, for a
+        progress bar. Raises :class:`Failed`."""
         return self.gateways.request("progress", {"app": self.app, "name": self.database})["doing"]
 
     def matching(self, client: Client) -> list[str]:
-        """Return the names for which ``database`` is a pattern. Raises :class:`Failed` if there is
-        none."""
+        """Return the names of the application's databases that match the pattern in
+        :attr:`database`. Raises :class:`Failed` if none matches."""
         listed = client.list(prefix=self.database.partition("*")[0])
         if not (names := [name for name in listed if fnmatchcase(name, self.database)]):
             raise Failed(f"no database matches {self.app}/{self.database}")
@@ -80,7 +83,8 @@ class Target:
 
 
 class Failures:
-    """The databases for which a command with ``--match`` has failed. Each is named at once."""
+    """Counts the databases for which a command on many databases has failed. Each failure is
+    printed to standard error when it is added."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -94,7 +98,9 @@ class Failures:
 
     @contextmanager
     def of(self, name: str) -> Generator[None]:
-        """Count an error within the block as a failure of this database, and go on."""
+        """Record an error within the block as a failure of the database ``name``, and suppress it.
+        An error that would affect all databases, such as a rejected key or an unreachable cluster,
+        is raised instead."""
         try:
             yield
         except (Unauthorized, Forbidden, Unreachable, Unusable):
@@ -125,7 +131,8 @@ row_limit_option: Final = click.option(
 
 
 def at_option(meaning: str) -> Any:
-    """The option ``--at``. A time without a zone is the local time of this machine."""
+    """Return a decorator that adds the option ``--at``, whose help text begins with ``meaning``. A
+    time without a zone is taken as this machine's local time."""
 
     def zoned(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
         # An empty text, such as a shell variable that is not set, must not mean the present.
@@ -141,8 +148,8 @@ def at_option(meaning: str) -> Any:
 
 
 def target(database: str, admin: Admin) -> Target:
-    """Return the database ``APP/NAME`` of the command's cluster. Raises :class:`Failed` and
-    UsageError."""
+    """Parse ``APP/NAME``, and return that database on the command's cluster. Only the syntax of the
+    names is checked. Raises :class:`Failed` and UsageError."""
     app, slash, name = database.partition("/")
     if not (app and slash and name):
         raise click.UsageError(f"{database!r} is not APP/NAME, as torpor databases shows them")
@@ -153,23 +160,25 @@ def target(database: str, admin: Admin) -> Target:
 
 
 def pattern_target(pattern: str, admin: Admin) -> Target:
-    """Like :func:`target`, for ``APP/PATTERN``. The result's ``database`` is the pattern."""
+    """Parse ``APP/PATTERN``, in which ``*`` stands for any characters. Returns a :class:`Target`
+    whose ``database`` is the pattern, and raises as :func:`target` does."""
     checked = target(pattern.replace("*", "x"), admin)
     return evolve(checked, database=pattern.partition("/")[2])
 
 
 def cluster_time(reported: float | None) -> float:
-    """Return the time that ``whoami`` has reported. Durations count from it, because this machine's
-    clock may be wrong (``specs/design/cluster.md#time``). Raises :class:`Failed` if the cluster has
-    no time."""
+    """Return ``reported``, the cluster's Unix time from ``whoami``, or raise :class:`Failed` if it
+    is None because the cluster has no confirmed time. Durations count from that time, because this
+    machine's clock may be wrong (``specs/design/cluster.md#time``)."""
     if reported is None:
         raise Failed("no majority of the nodes' clocks confirms the time; see torpor status")
     return reported
 
 
 def same_for_all(where: Target, at: str | None) -> str | None:
-    """Return a point that means the same in many databases, and for as long as they take. A
-    duration becomes a time. Raises UsageError for a position."""
+    """Convert the value of ``--at`` for a command on many databases. A duration such as ``10m``
+    becomes an absolute time, so that all databases get the same point however long the command
+    takes. Raises UsageError for a position, which is valid in only one database."""
     if at is not None and _POSITION.fullmatch(at):
         raise click.UsageError(
             "a position belongs to one database: with --match, give a time or a bookmark"

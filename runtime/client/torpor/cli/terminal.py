@@ -77,8 +77,8 @@ _COMMANDS: Final = (".tables", ".schema", ".mode", ".timing", ".help", ".quit")
 
 
 class Words(Completer):
-    """Completes keywords, and the names in the database. The names are read once, and again after a
-    change of the schema."""
+    """Completes SQL keywords, dot commands, and the table and column names in ``names``.
+    :func:`talk` loads those names once, and again after a statement that changes the schema."""
 
     def __init__(self) -> None:
         self.names: tuple[str, ...] = ()
@@ -90,19 +90,20 @@ class Words(Completer):
     ) -> Iterable[Completion]:
         before = document.text_before_cursor
         if before.startswith("."):
-            known: Iterable[str] = _COMMANDS
+            candidates: Iterable[str] = _COMMANDS
             word = before
         else:
-            known = (*self.names, *_KEYWORDS)
+            candidates = (*self.names, *_KEYWORDS)
             word = document.get_word_before_cursor()
-        for candidate in known if word else ():
+        for candidate in candidates if word else ():
             if candidate.isprintable() and candidate.lower().startswith(word.lower()):
                 yield Completion(candidate, -len(word))
 
 
 def history_file(state: Path | None = None) -> Path:
-    """The file ``$XDG_STATE_HOME/torpor/history``. It gets mode 0600 before anything is written to
-    it."""
+    """Return the path of the shell's history file, ``$XDG_STATE_HOME/torpor/history``, and create
+    the file if it is missing. It gets mode 0600 before anything is written to it. ``state``
+    overrides ``$XDG_STATE_HOME``."""
     state = state or Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
     path = state / HISTORY
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -127,11 +128,11 @@ def prompt_session(history: Path, words: Words, **options: Any) -> PromptSession
         **options,
     )
 
-    def ended() -> bool:
+    def is_ready_to_submit() -> bool:
         text = session.default_buffer.text.strip()
         return not text or text.startswith(".") or complete(text)
 
-    @keys.add("enter", filter=has_focus(DEFAULT_BUFFER) & Condition(ended))
+    @keys.add("enter", filter=has_focus(DEFAULT_BUFFER) & Condition(is_ready_to_submit))
     def _accept(event: KeyPressEvent) -> None:
         event.current_buffer.validate_and_handle()
 
@@ -139,7 +140,8 @@ def prompt_session(history: Path, words: Words, **options: Any) -> PromptSession
 
 
 def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
-    """Run what the user types, until the end of the input or ``.quit``."""
+    """Run the interactive loop: prompt for statements and run them, until the end of the input or
+    ``.quit``. An error is printed, and does not end the loop."""
     while True:
         try:
             words.names = words.names or session.names()

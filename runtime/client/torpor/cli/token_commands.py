@@ -11,7 +11,7 @@ from torpor.cli.target import row_limit_option, target
 
 @click.group()
 def token() -> None:
-    """Tokens for one database. These commands need a key of scope admin."""
+    """Issue and revoke the tokens of one database. These commands need a key of scope admin."""
 
 
 @token.command()
@@ -33,7 +33,8 @@ def create(
     expires: str | None,
     row_limit: int | None,
 ) -> None:
-    """Print a new token that opens only this database. It is not stored."""
+    """Create and print a token that gives access to only this database. The cluster does not store
+    the token."""
     where = target(database, admin)
     with where.opened() as handle:
         issued = handle.create_token(scope=scope, expires_in=expires, row_limit=row_limit)

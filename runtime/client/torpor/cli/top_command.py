@@ -1,4 +1,4 @@
-"""``torpor top``: which databases and statements take the most time."""
+"""``torpor top``: shows which databases and statements take the most time."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ _FIGURES: Final = ("requests", "errors", "total s", "mean ms", "max ms")
     type=click.Choice(tuple(_SORTS)),
     default="total",
     show_default=True,
-    help="The highest total, mean or longest time comes first, or the most requests or errors.",
+    help="Sort by total, mean or longest time, or by requests or errors. The highest comes first.",
 )
 @click.option(
     "--limit",
     type=click.IntRange(1, 100),
     default=10,
     show_default=True,
-    help="The most databases, and the most statements, to list.",
+    help="The maximum number of databases, and of statements, to list.",
 )
 @pass_admin
 def top(admin: Admin, database: str, app: str | None, sort: str, limit: int) -> None:
-    """Show the databases and the normalized statements that have taken the most time, summed over
-    all nodes since each has started."""
+    """Show the databases and the normalized statements that have taken the most time. The figures
+    are summed over all nodes, and each node counts from its last start."""
     if database and app:
         raise click.UsageError("give either APP/NAME or --app")
     which = name_of(database) if database else {"app": app}

@@ -30,8 +30,8 @@ be long, because the gateway copies a database before it sends the first byte.""
 
 
 def export(target: Target, file: Path, at: str | None = None) -> int:
-    """Write a database to a file, and return the number of bytes. ``at``: a point in its history.
-    Raises :class:`Failed`."""
+    """Export a database to a new SQLite file, and return the file's size in bytes. ``at`` is a
+    point in the database's history, or None for its present state. Raises :class:`Failed`."""
     if file.exists():
         raise Failed(f"{file} already exists: move it away, or name another file")
     try:
@@ -49,8 +49,9 @@ def export(target: Target, file: Path, at: str | None = None) -> int:
 
 
 def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
-    """Write the answer piece by piece, because a database may be larger than the memory. This makes
-    only one try, at the first gateway, which has just responded if there are several."""
+    """Download the database into a file, and return its size in bytes. The response is streamed,
+    because it may not fit in memory. Only one attempt is made, at the first gateway; if there are
+    several, that one has just responded to a probe."""
     url = target.gateways.urls[0]
     headers = client_headers(target.app, target.gateways.key)
     transport = Transport(target.gateways.tls or default_tls([url]), connections=1)
@@ -68,16 +69,17 @@ def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
     if not isinstance(outcome, Answered):
         raise (Failed if size else Unusable)(f"{url}: {outcome.why}")
     if outcome.status != 200:
-        raise failed(error_of(problem_of(outcome, unsure=False)))
-    # A proxy may end a response by closing its connection, and a cut then looks like the end.
+        raise failed(error_of(problem_of(outcome, is_write=False)))
+    # A proxy may end a response by closing its connection, and a truncated response then looks
+    # complete.
     if not _has_all_pages(into, size):
         raise Failed(f"{url}: the response is not a whole SQLite file: export it again")
     return size
 
 
 def _has_all_pages(file: BinaryIO, size: int) -> bool:
-    """Whether a file of this size is a SQLite database with as many pages as its header declares
-    (https://sqlite.org/fileformat.html, section 1.3)."""
+    """Return whether the file, which has ``size`` bytes, is a SQLite database with at least as many
+    pages as its header declares (https://sqlite.org/fileformat.html, section 1.3)."""
     file.seek(0)
     header = file.read(100)
     if len(header) < 100 or not header.startswith(b"SQLite format 3\0"):

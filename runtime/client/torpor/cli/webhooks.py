@@ -49,7 +49,8 @@ Otherwise the run would never end, and so the next one would never serve the oth
 
 
 def signature(secret: bytes, message_id: str, timestamp: int, body: bytes) -> str:
-    """Return the header ``webhook-signature`` of https://www.standardwebhooks.com."""
+    """Return the value of the header ``webhook-signature`` for a message, as
+    https://www.standardwebhooks.com specifies it."""
     signed = hmac.digest(secret, f"{message_id}.{timestamp}.".encode() + body, "sha256")
     return f"v1,{base64.b64encode(signed).decode()}"
 
@@ -91,7 +92,8 @@ def send(
 
 @define
 class _Sender:
-    """The arguments of :func:`send`, and the state that its tasks share."""
+    """Watches databases for changes, and posts them with one task for each database. Its first
+    fields are the arguments of :func:`send`, and the others are state that the tasks share."""
 
     where: Target
     url: str
@@ -103,13 +105,15 @@ class _Sender:
     due: set[str] = Factory(set[str])
     """The databases that may have changes which were not read yet."""
     active: set[str] = Factory(set[str])
-    """The databases that have a task."""
+    """The names of the databases for which a delivery task is running."""
     permits: anyio.Semaphore = Factory(lambda: anyio.Semaphore(_CONCURRENT_DATABASES))
-    """A task holds one while it reads and posts a page, but not while it backs off."""
+    """Limits how many databases are served at once. A task holds a permit while it reads and posts
+    a page of changes, but not while it backs off."""
 
     async def run(self) -> None:
-        # Only the node that has issued a token knows it. So the watch has a client of its own,
-        # which the failover of a read does not move to another node.
+        # The watch passes a token from each response to its next request, and only the node that
+        # has issued the token knows it. So the watch has a client of its own, which the failover of
+        # a read does not move to another node.
         try:
             async with (
                 self._client() as watcher,
@@ -128,7 +132,8 @@ class _Sender:
         return AsyncClient(self.where.app, gateways.urls, gateways.key, tls=gateways.tls)
 
     async def _watch(self, client: AsyncClient, start_task: Callable[[str], object]) -> None:
-        """Mark the databases that change as due, and start a task for each that has none."""
+        """Poll for the databases that have changed, add them to :attr:`due`, and start a delivery
+        task for each that has none. Without ``forever``, this polls only once."""
         match = self.where.database
         token = ""
         while self.forever or not token:
@@ -152,7 +157,9 @@ class _Sender:
             token = changed.token
 
     async def _deliver(self, client: AsyncClient, http: httpx.AsyncClient, name: str) -> None:
-        """Post the changes of one database until it has no more."""
+        """Post the changes of one database until none are left. A failed read or post is retried
+        with backoff; without ``forever``, the task gives up after :data:`_ATTEMPTS` consecutive
+        failures."""
         page: Changes | None = None
         unsent = deque[tuple[str, bytes]]()
         backoff = Backoff(_FIRST_BACKOFF_S, _LONGEST_BACKOFF_S)
@@ -189,7 +196,7 @@ class _Sender:
         self.active.remove(name)
 
     async def _post(self, http: httpx.AsyncClient, message_id: str, body: bytes) -> None:
-        """Raise ``httpx.HTTPError`` unless the receiver accepts the message."""
+        """Sign and post one webhook. Raises ``httpx.HTTPError`` unless the receiver accepts it."""
         now = int(time.time())  # noqa: TID251 (the receiver compares it with its own clock)
         headers = {
             "content-type": "application/json",
@@ -202,7 +209,7 @@ class _Sender:
 
 
 def _message(page: Changes, batch: Batch) -> tuple[str, bytes]:
-    """Return the id and the body of a batch's webhook."""
+    """Return the message id and the JSON body of the webhook for one batch of changes."""
     heading = about(page, batch)
     body = json.dumps(heading | {"changes": [*map(members, batch.changes)]}).encode()
     # A batch that is delivered again has the same id, so that its receiver can skip it.

@@ -1,4 +1,5 @@
-"""Registers the commands, and keeps tenants apart if the project has ``TORPOR_TENANTS``."""
+"""The Django application, which provides the management commands. If the project has the setting
+``TORPOR_TENANTS``, it also installs the patches and checks that isolate tenants from each other."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
@@ -20,8 +21,8 @@ class TorporConfig(AppConfig):
 
     @cached_property
     def has_tenants(self) -> bool:
-        """Whether the project has started with tenants. A setting that is added later does not
-        count, because ``binding`` would not be installed."""
+        """Whether ``TORPOR_TENANTS`` was set when Django started. Setting it later does not count,
+        because the patches that isolate tenants are installed only at startup."""
         return hasattr(settings, "TORPOR_TENANTS")
 
     def ready(self) -> None:

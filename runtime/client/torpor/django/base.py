@@ -30,7 +30,7 @@ from torpor.django.client import DatabaseClient
 from torpor.django.creation import IS_TEST, DatabaseCreation
 from torpor.django.operations import DatabaseOperations
 from torpor.django.tenants import template_of
-from torpor.dsn import Where, parsed
+from torpor.dsn import Dsn, parse_dsn
 from torpor.shared import SharedClient, trusting
 
 _CONVERTERS: Final = {
@@ -52,23 +52,29 @@ class _Cursor(dbapi.Cursor):
         if parameters is None:
             super().execute(operation)
         else:
-            super().execute(_converted(operation, parameters), _plain(parameters))
+            super().execute(
+                _with_sqlite_placeholders(operation, parameters), _adapt_parameters(parameters)
+            )
         names = (re.split(r"[ (]", column[1])[0] for column in self.description or ())
         converters = tuple(map(_CONVERTERS.get, names))
         self._converters = converters if any(converters) else ()
         return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
-        peeked, every = tee(seq_of_parameters)
-        return super().executemany(_converted(operation, next(peeked, ())), map(_plain, every))
+        peeked, all_parameters = tee(seq_of_parameters)
+        return super().executemany(
+            _with_sqlite_placeholders(operation, next(peeked, ())),
+            map(_adapt_parameters, all_parameters),
+        )
 
     def __next__(self) -> Any:
         row = super().__next__()
-        return tuple(map(_parsed, self._converters, row)) if self._converters else row
+        return tuple(map(_convert_result, self._converters, row)) if self._converters else row
 
 
 class _TenantCursor(_Cursor):
-    """A cursor whose errors say if its tenant does not exist, or lacks a migration."""
+    """A cursor for a tenant's database. If a statement fails because the tenant does not exist or
+    lacks a migration, the error's message says so."""
 
     def __init__(self, wrapper: DatabaseWrapper, tenant: str, connection: Any) -> None:
         super().__init__(connection)
@@ -93,25 +99,25 @@ class _TenantCursor(_Cursor):
             raise
 
 
-def _parsed(convert: Any, value: Any) -> Any:
+def _convert_result(convert: Any, value: Any) -> Any:
     if convert is None or value is None:
         return value
     return convert(value.decode() if isinstance(value, bytes) else str(value))
 
 
-def _converted(operation: str, parameters: Any) -> str:
+def _with_sqlite_placeholders(operation: str, parameters: Any) -> str:
     names = list(parameters) if isinstance(parameters, Mapping) else None
     convert: Any = sqlite.SQLiteCursorWrapper.convert_query
     return convert(None, operation, param_names=names)
 
 
-def _plain(parameters: Any) -> Any:
+def _adapt_parameters(parameters: Any) -> Any:
     if isinstance(parameters, Mapping):
-        return {name: _value(value) for name, value in parameters.items()}
-    return [_value(value) for value in parameters]
+        return {name: _adapt_value(value) for name, value in parameters.items()}
+    return [_adapt_value(value) for value in parameters]
 
 
-def _value(value: Any) -> Any:
+def _adapt_value(value: Any) -> Any:
     return str(value) if isinstance(value, Decimal) else value
 
 
@@ -121,7 +127,8 @@ class DatabaseFeatures(SQLiteFeatures):
     # This sets the size of bulk batches. Django 6 would use SQLite's limit of 32,766, with which a
     # batch of long texts can be too large for one request.
     max_query_params = 999
-    # Django's own backend has these as functions in Python.
+    # Django's own backend implements these features as Python functions, which the server cannot
+    # call.
     supports_bit_aggregations = False
     supports_uuid7_function = False
 
@@ -139,27 +146,30 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     connected_to: str | None = None
     """The name of the database that ``connection`` is for."""
     checks_migrations = True
-    """Whether a missing table or column is a reason to look for migrations that a tenant lacks."""
+    """Whether an error such as "no such column" triggers a check for migrations that the tenant
+    lacks, so that its message can name them."""
     _tenant: str | None = None
     _torpor: Client | None = None
 
     @property
-    def address(self) -> Where:
-        """The address in ``NAME``, with the key. Raises ImproperlyConfigured."""
+    def address(self) -> Dsn:
+        """The database's address from the setting ``NAME``, with the key from ``PASSWORD``. Raises
+        ImproperlyConfigured if either is missing or malformed."""
         name = str(self.settings_dict["NAME"] or "@")
-        # Django shows NAME in its error reports, and hides only PASSWORD.
+        # The key must not be in NAME, because Django's error reports hide only PASSWORD.
         if not self.settings_dict["PASSWORD"] or "@" in name:
             raise ImproperlyConfigured(
                 "set NAME to torpor://HOST:PORT/APP/DATABASE, and PASSWORD to the key"
             )
         try:
-            return parsed(name, self.settings_dict["PASSWORD"])
+            return parse_dsn(name, self.settings_dict["PASSWORD"])
         except ValueError as error:
             raise ImproperlyConfigured(str(error)) from None
 
     @property
     def torpor(self) -> Client:
-        """The client of the application. The whole process shares its HTTP connections."""
+        """The Torpor client for this alias's application, created on first use. By default it
+        shares its HTTP connections with the whole process."""
         if self._torpor is None:
             address = self.address
             options = self.settings_dict["OPTIONS"]
@@ -174,7 +184,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         return self._torpor
 
     def database_of(self, tenant: str) -> str:
-        """Return the name of a tenant's database, which is the tenant's own except in tests."""
+        """Return the name of a tenant's database. It equals the tenant's name, except in tests,
+        where it is prefixed with the name of the test database."""
         return f"{self.address.database}--{tenant}" if self.settings_dict.get(IS_TEST) else tenant
 
     def current_database(self) -> str:
@@ -197,8 +208,9 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         self._tenant = scope.current_tenant(self.alias)
         self.connected_to = self.current_database()
         conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
-        # A late job or a migration must not create a dropped tenant again, which would take the
-        # name that `torpor undrop` needs. The template is created by its first migration.
+        # A delayed job or a migration must not recreate a dropped tenant, because the new database
+        # would take the name that `torpor undrop` needs. The template database is exempt, because
+        # its first migration creates it.
         if self._tenant not in (None, template_of(self)):
             conn_params["create"] = False
         # The key is not among the parameters, because error reports show local variables.
@@ -212,21 +224,23 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         return connection
 
     def ensure_connection(self) -> None:
-        """Follow a change of the tenant. Django calls this before each cursor and transaction.
+        """Reconnect if the current tenant has changed. Django calls this before each cursor and
+        transaction.
 
         The check cannot be left to ``tenant()``: asynchronous code enters that in one thread, and
         its queries use the connection of another."""
         if self.connection is not None and self._tenant != scope.current_tenant(self.alias):
             if self.in_atomic_block or not self.autocommit or self.connection.in_transaction:
-                raise scope.in_transaction()
+                raise scope.spanning_transaction_error()
             # The old connection is not closed, because an iterator may still be reading from it.
             self.connection = None
         super().ensure_connection()
 
     def close(self) -> None:
         super().close()
-        # The settings may change before the next use, as they do for tests.
-        client, self._torpor = self._torpor, None
+        # Discard the client, because the settings may change before the next use, as in tests.
+        client = self._torpor
+        self._torpor = None
         if client is not None:
             client.disconnect()
 

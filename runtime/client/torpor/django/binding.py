@@ -1,4 +1,5 @@
-"""Binds what comes from a tenant to that tenant.
+"""Patches Django so that one tenant's objects, signatures and cached values cannot be used in
+another.
 
 All tenants have the same alias, the same row ids and the same ``SECRET_KEY``, so Django cannot tell
 their data apart. There are two rules:
@@ -7,8 +8,8 @@ their data apart. There are two rules:
   used. This holds for model instances, QuerySets and sessions.
 - A value that leaves the process has the tenant in its key. This holds for signatures and caches.
 
-Django has a public hook only for routing. :func:`install` lists all that is wrapped besides. It is
-called only in a project that has tenants.
+Django has a public hook only for routing, so :func:`install` patches everything else. It is called
+only in a project that has tenants.
 """
 
 # Django carries no annotations.
@@ -46,9 +47,11 @@ from torpor.django.compiler import SQLCompiler
 
 @cache
 def install() -> None:
-    """Apply the rules to this process, once. They change no result until a tenant is entered."""
-    # Django reads an instance's alias before nearly every query for it. The other lines cover the
-    # calls that do not: those with `using`, with the project's routers, or with only its key.
+    """Apply the patches that isolate tenants, once per process. They change no behaviour until a
+    tenant is entered."""
+    # Django reads an instance's alias (`_state.db`) before nearly every query for it, so the first
+    # line catches most uses in the wrong tenant. The other lines cover the calls that do not read
+    # it: those with `using`, with the project's routers, or with only the instance's primary key.
     _bind_attribute(ModelState, "db", "object", lambda state: vars(state)["db"])
     router.routers.insert(0, _Router())
     _check_arguments(Model, "save_base", "delete", "refresh_from_db", "prepare_database_save")
@@ -78,9 +81,11 @@ def install() -> None:
     _bind_attribute(SessionBase, "_SessionBase__session_key", "session", lambda _: DEFAULT_DB_ALIAS)
     SessionBase._session = property(_session_data)
 
-    # Modules import salted_hmac by name, so replacing that function would miss the earlier ones.
+    # Replace the `hmac` module that salted_hmac uses. Replacing salted_hmac itself would miss the
+    # modules that have already imported it by name.
     crypto.hmac = SimpleNamespace(**vars(hmac) | {"new": _new_hmac})
-    # Unlike make_key, this attribute is also used by other packages' backends, as by django-redis.
+    # Patch key_func rather than make_key, because the backends of other packages, such as
+    # django-redis, use key_func too.
     BaseCache.key_func = property(
         lambda backend: partial(_cache_key, vars(backend)["key_func"]),
         lambda backend, function: vars(backend).update(key_func=function),
@@ -96,7 +101,8 @@ def install() -> None:
 
 
 def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
-    """Replace a function by ``wrapper``, which gets the original before the arguments."""
+    """Replace the function ``name`` of ``owner`` with ``wrapper``, which receives the original
+    function as its first argument."""
     original = getattr(owner, name)
 
     @wraps(original)
@@ -106,7 +112,7 @@ def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
     setattr(owner, name, wrapped)
 
 
-def _require(what: str, origin: str | None, current: str | None) -> None:
+def _require_same_tenant(what: str, origin: str | None, current: str | None) -> None:
     if origin != current:
         raise ProgrammingError(
             f"this {what} belongs to tenant({origin!r}), but is used with tenant({current!r}): "
@@ -115,7 +121,8 @@ def _require(what: str, origin: str | None, current: str | None) -> None:
 
 
 def _bind_attribute(owner: type, name: str, what: str, alias_of: Callable[[Any], str]) -> None:
-    """Make an attribute readable only in the tenant in which it was set, unless it is None."""
+    """Make the attribute ``name`` of a class raise an error if it is read in another tenant than
+    the one in which it was set. A value of None can be read anywhere."""
 
     def write(self: Any, value: Any) -> None:
         vars(self).update({name: value, "_torpor_tenants": scope.current_tenants()})
@@ -125,14 +132,15 @@ def _bind_attribute(owner: type, name: str, what: str, alias_of: Callable[[Any],
         origin = attributes.get("_torpor_tenants", {})
         if attributes.get(name) is not None and origin != scope.current_tenants():
             alias = alias_of(self)
-            _require(what, origin.get(alias), scope.current_tenant(alias))
+            _require_same_tenant(what, origin.get(alias), scope.current_tenant(alias))
         return attributes.get(name)
 
     setattr(owner, name, property(read, write))
 
 
 def _origin(value: Any) -> scope.Tenants:
-    """Return the tenants to which an instance or a query is bound. Other values have none."""
+    """Return the tenants, by alias, to which a model instance or a query is bound. The result is
+    empty for any other value."""
     if isinstance(value, (Query, RawQuery)):
         return getattr(value, "_torpor_tenants", {})
     if isinstance(value, Model) and (alias := vars(value._state).get("db")):
@@ -143,7 +151,7 @@ def _origin(value: Any) -> scope.Tenants:
 def _check_instances(*values: Any) -> None:
     for value in values:
         for alias, origin in _origin(value).items():
-            _require("object", origin, scope.current_tenant(alias))
+            _require_same_tenant("object", origin, scope.current_tenant(alias))
 
 
 def _check_arguments(owner: type, *names: str) -> None:
@@ -158,7 +166,8 @@ def _check_arguments(owner: type, *names: str) -> None:
 
 
 class _Router:
-    """Checks the instance of a related manager, and leaves the choice to the next router."""
+    """A database router that chooses no database. It only raises an error if a write, such as that
+    of a related manager, involves a model instance of another tenant."""
 
     def db_for_write(self, model: Any, **hints: Any) -> None:
         _check_instances(hints.get("instance"))
@@ -171,15 +180,16 @@ def _create_generic_manager(create: Any, *args: Any) -> type:
 
 
 def _equals(equals: Any, left: Any, right: Any) -> Any:
-    """Keep a set or an ``lru_cache`` from taking one tenant's row for another's with its id."""
+    """Wrap ``Model.__eq__``, so that instances of different tenants are unequal even with the same
+    primary key. Otherwise a set or an ``lru_cache`` would confuse them."""
     if (result := equals(left, right)) is not True:
         return result
     return all(_origin(right).get(alias, name) == name for alias, name in _origin(left).items())
 
 
 def _query_of(queryset: Any) -> Any:
-    """Return the query without applying a deferred filter, as ``QuerySet.query`` would. The result
-    is None while a RawQuerySet is being built."""
+    """Return a QuerySet's query. Unlike ``QuerySet.query``, this does not apply a deferred filter.
+    The result is None while a RawQuerySet is being built."""
     return vars(queryset).get("_query" if isinstance(queryset, QuerySet) else "query")
 
 
@@ -187,7 +197,8 @@ def _init_queryset(init: Any, queryset: Any, *args: Any, **options: Any) -> None
     init(queryset, *args, **options)
     query = _query_of(queryset)
     tenants = scope.current_tenants() | _origin(query)
-    # A module's QuerySets serve all tenants, although Django imports views in the first request.
+    # A QuerySet that is built during an import stays unbound, because it serves all tenants. Django
+    # imports the views during the first request, and so inside that request's tenant.
     if tenants != _origin(query) and not scope.is_importing():
         if isinstance(query, RawQuery):  # The copies of a RawQuerySet share their query.
             query = copy(query)
@@ -196,9 +207,10 @@ def _init_queryset(init: Any, queryset: Any, *args: Any, **options: Any) -> None
 
 
 def _inherit_from_argument(method: Any, query: Any, value: Any, *args: Any) -> Any:
-    """Bind a query to the tenant of an instance in its filter, or of a query that it absorbs."""
+    """Wrap a method of ``Query``, so that the query becomes bound to the tenant of ``value``, which
+    is a model instance in a filter or another query. Raises an error if their tenants differ."""
     for alias, origin in _origin(value).items():
-        _require("filter", origin, _origin(query).get(alias, origin))
+        _require_same_tenant("filter", origin, _origin(query).get(alias, origin))
     query._torpor_tenants = _origin(query) | _origin(value)
     return method(query, value, *args)
 
@@ -211,7 +223,7 @@ def _clone_raw_query(clone: Any, query: Any, using: str) -> Any:
 
 def _check_query(query: Any, alias: str) -> None:
     if alias in (origin := _origin(query)):
-        _require("QuerySet", origin[alias], scope.current_tenant(alias))
+        _require_same_tenant("QuerySet", origin[alias], scope.current_tenant(alias))
 
 
 def _checked_alias(alias_of: Any, queryset: Any) -> str:
@@ -227,26 +239,30 @@ def _checked_sql(as_sql: Any, compiler: Any, *args: Any, **options: Any) -> Any:
 
 
 def _iterate_copy(iterator: Any, queryset: Any, *args: Any, **options: Any) -> Any:
-    """Bind the iterator of a module's QuerySet now, because it queries only at its first row."""
+    """Wrap ``iterator()``, so that an unbound QuerySet, such as one at module level, is iterated as
+    a copy that is bound to the current tenant. The query runs only at the first row, when another
+    tenant may be current."""
     if scope.current_tenants() and not _origin(_query_of(queryset)):
         queryset = queryset._clone()
     return iterator(queryset, *args, **options)
 
 
 def _checked_rows(rows_of: Any, source: Any, *args: Any, **options: Any) -> Iterator[Any]:
-    """Stop an iterator that has left its tenant, whose objects would be bound to the wrong one."""
+    """Wrap a method that returns rows, so that reading a row raises an error if the current tenant
+    has changed since the call. Otherwise the row's object would be bound to the wrong tenant."""
     origin = scope.current_tenant(source.using)
 
     def checked(row: Any) -> Any:
-        _require("iterator", origin, scope.current_tenant(source.using))
+        _require_same_tenant("iterator", origin, scope.current_tenant(source.using))
         return row
 
     return map(checked, rows_of(source, *args, **options))
 
 
 def _prefetch(prefetch: Any, instances: Any, prefetcher: Any, lookup: Any, level: int) -> Any:
-    """Use a copy of a ``Prefetch``, because Django stores an instance in its QuerySet. That would
-    bind a module's QuerySet to the tenant of that instance."""
+    """Wrap ``prefetch_one_level``, so that it gets a copy of the ``Prefetch``. Django stores a
+    model instance in that object's QuerySet, which would bind a module-level QuerySet to one
+    tenant."""
     _check_instances(*instances)
     return prefetch(instances, prefetcher, copy(lookup), level)
 

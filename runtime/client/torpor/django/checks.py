@@ -1,4 +1,5 @@
-"""System checks for what ``binding`` cannot enforce."""
+"""Django system checks for the parts of tenant isolation that cannot be enforced at run time: the
+order of the middleware, and file storage."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
@@ -16,7 +17,8 @@ from django.utils.module_loading import import_string
 from torpor.django.middleware import TenantMiddleware
 
 _NEED_THE_TENANT: Final = ("django.contrib.", "django.middleware.cache")
-"""The middleware of these modules queries, signs or caches."""
+"""The module prefixes of Django's middleware that queries, signs or caches, and so must run after
+``TenantMiddleware`` has entered the tenant."""
 
 
 def check_middleware(**_: Any) -> list[checks.CheckMessage]:
@@ -34,7 +36,8 @@ def check_middleware(**_: Any) -> list[checks.CheckMessage]:
 
 
 def check_files(**_: Any) -> list[checks.CheckMessage]:
-    """Warn of file fields. A check cannot tell which paths a storage will choose."""
+    """Warn if any model has a file field, because all tenants share the file storage. A check
+    cannot tell whether the files' paths keep the tenants apart."""
     fields = (field for model in apps.get_models() for field in model._meta.local_fields)
     names = [str(field) for field in fields if isinstance(field, FileField)]
     if not names:

@@ -13,7 +13,7 @@ from django.db.models.expressions import CombinedExpression, DurationExpression,
 from django.db.models.sql import compiler
 
 from torpor.django import patterns
-from torpor.django.patterns import Expression, made
+from torpor.django.patterns import Expression, fill
 
 
 def _type_of(node: Any) -> str:
@@ -24,15 +24,16 @@ def _type_of(node: Any) -> str:
 
 
 def _is_sum(node: Any) -> bool:
-    """Whether a duration is added to a date or a time, or taken from it."""
+    """Whether the expression adds a duration to a date or a time, or subtracts a duration from
+    one."""
     return isinstance(node, DurationExpression) and node.connector in (node.ADD, node.SUB)
 
 
-def _of_dates(node: Any) -> bool:
+def _yields_date(node: Any) -> bool:
     """Whether the expression is a date, or a sum that contains a date. Django's own backend returns
     a date for those."""
     if _is_sum(node):
-        return _of_dates(node.lhs) or _of_dates(node.rhs)
+        return _yields_date(node.lhs) or _yields_date(node.rhs)
     return _type_of(node) == "DateField"
 
 
@@ -45,24 +46,26 @@ class SQLCompiler(compiler.SQLCompiler):
         elif isinstance(node, CombinedExpression) and node.connector == node.BITXOR:
             pattern = patterns.XOR
         elif _is_sum(node):
-            dates = _of_dates(node)
-            return made(patterns.DAY if dates else patterns.MOMENT, self._counted(node, dates))
+            dates = _yields_date(node)
+            return fill(
+                patterns.DAY if dates else patterns.MOMENT, self._to_microseconds(node, dates)
+            )
         else:
             return super().compile(node)
         # A decimal needs a cast, because it is compared with numbers that arrive as text.
         if _type_of(node) == "DecimalField":
             pattern = f"CAST({pattern} AS NUMERIC)"
-        return made(pattern, *map(self.compile, node.get_source_expressions()))
+        return fill(pattern, *map(self.compile, node.get_source_expressions()))
 
-    def _counted(self, node: Any, dates: bool) -> Expression:
+    def _to_microseconds(self, node: Any, dates: bool) -> Expression:
         """Compile an expression to its value in microseconds. If a duration is added to a date,
         only its whole days count."""
         if _is_sum(node):
-            sides = (self._counted(side, dates) for side in (node.lhs, node.rhs))
-            return made(f"{{0}} {node.connector} {{1}}", *sides)
+            sides = (self._to_microseconds(side, dates) for side in (node.lhs, node.rhs))
+            return fill(f"{{0}} {node.connector} {{1}}", *sides)
         if _type_of(node) not in ("DurationField", "IntegerField"):
-            return made(patterns.MICROSECONDS, self.compile(node))
-        return made(patterns.WHOLE_DAYS if dates else "CAST({0} AS INTEGER)", self.compile(node))
+            return fill(patterns.MICROSECONDS, self.compile(node))
+        return fill(patterns.WHOLE_DAYS if dates else "CAST({0} AS INTEGER)", self.compile(node))
 
 
 class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):

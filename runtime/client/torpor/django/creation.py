@@ -1,8 +1,8 @@
 """The databases for Django's tests, which belong to the same application as the real ones.
 
 The test database has ``-test`` at the end of its name, and is emptied before and after the tests.
-With ``--parallel``, each process gets a fork of it. During the tests, a tenant's database has the
-name of the test database before its own, so that a test never reaches a real tenant.
+With ``--parallel``, each process gets a fork of it. During the tests, the name of a tenant's
+database is prefixed with that of the test database, so that a test never reaches a real tenant.
 """
 
 # Django carries no annotations.
@@ -30,8 +30,8 @@ def _with_suffix(name: Any, suffix: str) -> str:
 
 class DatabaseCreation(BaseDatabaseCreation):
     def _get_test_db_name(self) -> str:
-        own = self.connection.settings_dict
-        return own["TEST"]["NAME"] or _with_suffix(own["NAME"], "-test")
+        settings_dict = self.connection.settings_dict
+        return settings_dict["TEST"]["NAME"] or _with_suffix(settings_dict["NAME"], "-test")
 
     def create_test_db(self, *args: Any, **options: Any) -> str:
         name = super().create_test_db(*args, **options)
@@ -46,12 +46,16 @@ class DatabaseCreation(BaseDatabaseCreation):
         return name
 
     def get_test_db_clone_settings(self, suffix: str) -> dict[str, Any]:
-        own = self.connection.settings_dict
-        return {**own, "NAME": _with_suffix(own["NAME"], f"_{suffix}"), IS_TEST: True}
+        settings_dict = self.connection.settings_dict
+        return {
+            **settings_dict,
+            "NAME": _with_suffix(settings_dict["NAME"], f"_{suffix}"),
+            IS_TEST: True,
+        }
 
     def _clone_test_db(self, suffix: str, verbosity: int, keepdb: bool = False) -> None:
-        """Fork the test database. An older fork is replaced even with ``keepdb``, because it may
-        lack a migration."""
+        """Fork the test database for one process of a parallel run. A fork from an earlier run is
+        replaced even with ``keepdb``, because it may lack a migration."""
         clone = self._connection_to(self.get_test_db_clone_settings(suffix)["NAME"])
         client = self.connection.torpor
         with suppress(NoSuchDatabase):
@@ -85,7 +89,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         return wrapper({**self.connection.settings_dict, "NAME": name, IS_TEST: True}, "for tests")
 
     def _prepare_tenants(self, connection: Any) -> None:
-        """Drop the tenants of an earlier run, and make the migrated test database the template."""
+        """Drop the test tenants of an earlier run, and fork the migrated test database as the
+        template from which new tenants are created."""
         self._drop_tenants(connection)
         if hasattr(settings, "TORPOR_TENANTS"):
             template = connection.database_of(template_of(connection))
@@ -97,10 +102,10 @@ class DatabaseCreation(BaseDatabaseCreation):
                 connection.torpor.database(name).drop()
 
     def _empty(self, name: str) -> None:
-        own = self._connection_to(name)
+        connection = self._connection_to(name)
         try:
-            with own.constraint_checks_disabled(), own.cursor() as cursor:
-                for table in own.introspection.table_names(cursor):
-                    cursor.execute(f"DROP TABLE IF EXISTS {own.ops.quote_name(table)}")
+            with connection.constraint_checks_disabled(), connection.cursor() as cursor:
+                for table in connection.introspection.table_names(cursor):
+                    cursor.execute(f"DROP TABLE IF EXISTS {connection.ops.quote_name(table)}")
         finally:
-            own.close()
+            connection.close()

@@ -26,17 +26,18 @@ from torpor.django.tenants import exists, is_tenant
 _OLD_SCHEMA: Final = re.compile(
     r"no such (table|column): |table .* has no column named |NOT NULL constraint failed: "
 )
-"""SQLite's errors for a table or column that a migration adds, and for a column that it removes."""
+"""Matches the SQLite errors that a missing migration causes: a table or column that it adds is
+absent, or a NOT NULL column that it removes is still there."""
 
 
 def message_of(error: dbapi.Error, connection: Any, tenant: str) -> str:
-    """Return the message for an error of a tenant's statement, with its cause if that is known.
-    ``connection`` is Django's."""
+    """Return the message for an error of a tenant's statement. If the tenant does not exist or
+    lacks a migration, the message says so. ``connection`` is Django's ``DatabaseWrapper``."""
     if error.problem is not None and error.problem.type == "no-such-database":
-        return _missing(connection, tenant)
+        return _missing_tenant_message(connection, tenant)
     if connection.checks_migrations and _OLD_SCHEMA.match(str(error)):
         # A failed check must not hide the error, and importing a migration may raise anything.
-        with suppress(Exception), _unchecked(connection):
+        with suppress(Exception), _without_diagnosis(connection):
             if cause := _cause(connection, tenant):
                 return f"{error}, and {cause}"
     return str(error)
@@ -44,13 +45,14 @@ def message_of(error: dbapi.Error, connection: Any, tenant: str) -> str:
 
 def _cause(connection: Any, tenant: str) -> str | None:
     alias = connection.alias
-    # Django's connection leads to the current tenant, which a cursor may have outlived. And
-    # `migrate_tenants` would not help a database whose name is not that of a tenant.
+    # Django's connection leads to the current tenant, so it cannot examine the tenant of a cursor
+    # that has outlived its `tenant()` block. Nor is there any advice for a database whose name is
+    # not that of a tenant, because `migrate_tenants` would not migrate it.
     if tenant != current_tenant(alias) or not is_tenant(tenant, connection):
         return None
     # A gateway of 0.5.0 runs a write or a transaction of a missing database on an empty file.
     if not exists(tenant, using=alias):
-        return _missing(connection, tenant)
+        return _missing_tenant_message(connection, tenant)
     executor = MigrationExecutor(connection)
     plan = executor.migration_plan(executor.loader.graph.leaf_nodes())
     if not plan:
@@ -64,7 +66,7 @@ def _cause(connection: Any, tenant: str) -> str | None:
     )
 
 
-def _missing(connection: Any, tenant: str) -> str:
+def _missing_tenant_message(connection: Any, tenant: str) -> str:
     database = f"{connection.address.app}/{connection.database_of(tenant)}"
     return (
         f"the tenant {tenant} was dropped, or was never created. Bring it back with `torpor undrop "
@@ -73,8 +75,9 @@ def _missing(connection: Any, tenant: str) -> str:
 
 
 @contextmanager
-def _unchecked(connection: Any) -> Generator[None]:
-    """Within this block, errors cause no check. The check's own queries would repeat it forever."""
+def _without_diagnosis(connection: Any) -> Generator[None]:
+    """Within this block, an error does not trigger the check for missing migrations. Otherwise a
+    failing query of that check would trigger the check again, without end."""
     before = connection.checks_migrations
     connection.checks_migrations = False
     try:
@@ -84,13 +87,14 @@ def _unchecked(connection: Any) -> Generator[None]:
 
 
 class SchemaEditor(DatabaseSchemaEditor):
-    """Leaves the errors of a migration as they are. Its tenant is behind, but that is not their
-    cause."""
+    """Django's schema editor, with the check for missing migrations switched off. A tenant that is
+    being migrated always lacks a migration, but that is not why a statement of the migration
+    fails."""
 
     def __enter__(self) -> Any:
         super().__enter__()
         self._editing = ExitStack()
-        self._editing.enter_context(_unchecked(self.connection))
+        self._editing.enter_context(_without_diagnosis(self.connection))
         return self
 
     def __exit__(self, *exception: Any) -> None:

@@ -62,13 +62,15 @@ class TenantMiddleware:
 
 
 def _not_found() -> HttpResponseNotFound:
-    """Django's own page for a 404 is not used, because its template may query a tenant."""
+    """Return a plain 404 response for an unknown tenant. Django's own 404 page is not used, because
+    its template may query a tenant's database."""
     return HttpResponseNotFound("There is no such tenant.\n", content_type="text/plain")
 
 
 def _keep_context(response: Any) -> Any:
-    """Keep a streaming response in the current tenant. The server reads and closes it after the
-    middleware has returned, so its queries would go to the database in ``NAME``."""
+    """Make a streaming response produce its content in the current tenant. The server reads and
+    closes the response after the middleware has returned, so its queries would otherwise run
+    outside the tenant."""
     if response.streaming and getattr(response, "file_to_stream", None) is None:
         context = copy_context()
         if response.is_async:

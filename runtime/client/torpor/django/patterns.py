@@ -1,8 +1,8 @@
-"""SQL for what Django's own backend for SQLite leaves to functions in Python.
+"""SQL replacements for the functions that Django's SQLite backend implements in Python.
 
-A database here has no such functions. So each is a pattern of SQLite's own ones, with ``{0}`` and
-``{1}`` for its arguments. Django keeps times as text, and durations as microseconds.
-"""
+The server cannot call Python. So each function becomes a *pattern*: an SQL expression of SQLite's
+built-in functions, with ``{0}`` and ``{1}`` for its arguments. Django stores times as text, and
+durations as microseconds."""
 
 from __future__ import annotations
 
@@ -47,7 +47,8 @@ DATETIMES: Final = {
     **{kind: f"(date({{0}}) || ' ' || {template})" for kind, template in TIMES.items()},
 }
 
-# SQLite rounds to milliseconds, so the fraction of a second is cut off first, and kept apart.
+# SQLite's date functions round to milliseconds. So SECONDS cuts the fraction of a second off a
+# time's text, and FRACTION returns that fraction by itself.
 SECONDS: Final = "substr({0}, 1, instr({0} || '.', '.') - 1)"
 FRACTION: Final = "substr({0}, instr({0} || '.', '.'))"
 MICROSECONDS: Final = (
@@ -87,30 +88,32 @@ XOR: Final = "(({0} | {1}) - ({0} & {1}))"
 _OFFSET: Final = "(SELECT value FROM json_each({1}) WHERE key <= {0} ORDER BY key DESC LIMIT 1)"
 _YEARS: Final = (1900, 2100)
 _STEP: Final = 3 * 86400
-"""No time zone has changed and changed back within so many seconds."""
+"""The interval in seconds at which a time zone's UTC offset is sampled to find its changes. No zone
+has changed its offset and changed it back within this time."""
 
 
-def made(pattern: str, *arguments: Expression) -> tuple[str, tuple[Any, ...]]:
-    """Return the pattern with its placeholders replaced by these expressions."""
+def fill(pattern: str, *arguments: Expression) -> tuple[str, tuple[Any, ...]]:
+    """Replace the placeholders ``{0}``, ``{1}``, … of an SQL pattern with these expressions, and
+    return the SQL and its parameters."""
     used = [arguments[int(number)] for number in re.findall(r"\{(\d)}", pattern)]
     sql = pattern.format(*(f"({expression})" for expression, _ in arguments))
     return sql, tuple(value for _, values in used for value in values)
 
 
 def local(moment: Expression, zone: str) -> Expression:
-    """Convert a time in UTC to the local time of this zone, in whole seconds. Raises
-    ZoneInfoNotFoundError for an unknown zone."""
-    seconds = made(SECONDS, moment)
+    """Return the SQL expression that converts a time in UTC to the local time of ``zone``, in whole
+    seconds. Raises ZoneInfoNotFoundError for an unknown zone."""
+    seconds = fill(SECONDS, moment)
     if fixed := re.fullmatch(r"(?:UTC)?([+-])(\d\d?)(?::?(\d\d))?", zone):
         sign, hours, minutes = fixed.groups("0")
-        return made(f"datetime({{0}}, '{sign}{60 * int(hours) + int(minutes)} minutes')", seconds)
-    return made(f"datetime({{0}}, {_OFFSET} || ' seconds')", seconds, ("%s", [_offsets(zone)]))
+        return fill(f"datetime({{0}}, '{sign}{60 * int(hours) + int(minutes)} minutes')", seconds)
+    return fill(f"datetime({{0}}, {_OFFSET} || ' seconds')", seconds, ("%s", [_offsets(zone)]))
 
 
 @cache
 def _offsets(name: str) -> str:
-    """Return the zone's offsets from UTC in seconds as JSON, each with the time from which it
-    applies."""
+    """Return a JSON object that maps each UTC time at which the zone's offset changes to the new
+    offset from UTC, in seconds. The key "" has the offset before the first change."""
     zone = ZoneInfo(name)
 
     def ahead(second: int) -> int:
@@ -121,8 +124,10 @@ def _offsets(name: str) -> str:
     first, last = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) for year in _YEARS)
     offsets = {"": ahead(first)}
     for begin in range(first, last, _STEP):
-        if (then := ahead(begin + _STEP)) != ahead(begin):
+        if (new_offset := ahead(begin + _STEP)) != ahead(begin):
             seconds = range(begin, begin + _STEP + 1)
-            change = seconds[bisect_left(seconds, True, key=lambda second: ahead(second) == then)]
-            offsets[f"{datetime.fromtimestamp(change, UTC):%Y-%m-%d %H:%M:%S}"] = then
+            change = seconds[
+                bisect_left(seconds, True, key=lambda second: ahead(second) == new_offset)
+            ]
+            offsets[f"{datetime.fromtimestamp(change, UTC):%Y-%m-%d %H:%M:%S}"] = new_offset
     return json.dumps(offsets, separators=(",", ":"))

@@ -1,8 +1,9 @@
-"""Which tenant the running code works for.
+"""Tracks the current tenant of the running code.
 
 The tenant is a context variable, so each thread and each asynchronous task has its own, and
 ``sync_to_async`` passes it on. A tenant is not another alias, because ``transaction.atomic()``
-would then cover ``default`` and roll back nothing. The alias itself leads to another database.
+would then cover ``default`` and roll back nothing. Instead, the same alias of ``DATABASES`` leads
+to a different database in each tenant.
 """
 
 # Django carries no annotations.
@@ -27,18 +28,21 @@ from django.db.transaction import TransactionManagementError
 from torpor.calls import NAME, NAME_RULE
 
 Tenants = dict[str, str | None]
-"""The tenant of each alias for which one was chosen. None is the database in ``NAME``."""
+"""Maps each database alias for which ``tenant()`` was entered to the tenant's name. None stands for
+no tenant, which means the database in the setting ``NAME``."""
 
 NO_PATTERN: Final = 'set TORPOR_TENANTS to the pattern of the names of tenants, such as "t-*"'
-_UNKNOWN: Final = "?"
-"""Stands for the tenant in a thread that was started inside one, and has not entered any."""
+_UNKNOWN_TENANT: Final = "?"
+"""The placeholder for the tenant of a thread or process that was started inside a ``tenant()``
+block, and has not entered one itself. :func:`current_tenant` raises an error for it."""
 
 
 @frozen
 class _Scope:
     tenants: Tenants
     outer_import: FrameType | None = None
-    """The import that was running when the block was entered."""
+    """The stack frame of the import that was running when the ``tenant()`` block was entered, or
+    None."""
     caches: dict[str, dict[Any, Any]] = Factory(dict)
 
 
@@ -71,13 +75,14 @@ def tenant(name: str | None, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None
     connection = connections[using]
     if not hasattr(connection, "database_of"):
         raise ValueError(f'the ENGINE of the database {using!r} is not "torpor.django"')
-    # A transaction may leave its tenant to sign or to cache. The connection rejects a query there.
+    # tenant(None) is allowed inside a transaction, so that code can sign or cache a value outside
+    # its tenant. The connection itself rejects a query in such a block.
     if (
         name
         and connection.in_atomic_block
         and connection.database_of(name) != connection.connected_to
     ):
-        raise in_transaction()
+        raise spanning_transaction_error()
     _separate_caches()
     token = _scope.set(_Scope(_scope.get().tenants | {using: name}, _running_import()))
     try:
@@ -90,10 +95,11 @@ def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
     """Return the name of the innermost :func:`tenant`, or None outside of one.
 
     Raises:
-        django.db.ProgrammingError: This thread was started inside a tenant, and has entered none.
+        django.db.ProgrammingError: This thread was started inside a ``tenant()`` block, and has not
+            entered one itself.
     """
     name = current_tenants().get(using)
-    if name == _UNKNOWN:
+    if name == _UNKNOWN_TENANT:
         raise ProgrammingError(
             "this thread or process was started inside a tenant, but has none itself: pass it "
             "current_tenant(), and enter tenant() there"
@@ -106,12 +112,13 @@ def current_tenants() -> Tenants:
 
 
 def key_prefix() -> str:
-    """Return a text that identifies the current tenants, and is empty outside of any."""
+    """Return the prefix that makes cache keys and signatures specific to the current tenants, such
+    as ``default=t-acme/``. It is empty outside of any tenant."""
     aliases = sorted(current_tenants())
     return "".join(f"{alias}={name}/" for alias in aliases if (name := current_tenant(alias)))
 
 
-def in_transaction() -> TransactionManagementError:
+def spanning_transaction_error() -> TransactionManagementError:
     return TransactionManagementError(
         "a transaction cannot span two databases: enter tenant() before atomic(). In a test, use "
         "TransactionTestCase"
@@ -119,7 +126,8 @@ def in_transaction() -> TransactionManagementError:
 
 
 def is_importing() -> bool:
-    """Return whether the caller is run by an import that has begun inside the current block."""
+    """Return whether the caller runs as part of a module import that began inside the current
+    ``tenant()`` block."""
     return _running_import() not in (None, _scope.get().outer_import)
 
 
@@ -131,21 +139,26 @@ def _running_import() -> FrameType | None:
 
 
 def start_thread(start: Any, thread: Any) -> None:
-    """Wrap ``Thread.start``, so that a tenant's thread does not use the database in ``NAME``. The
-    thread cannot inherit the tenant, because it may be a worker that later serves others."""
+    """Wrap ``Thread.start``, so that a thread which is started inside a tenant must enter
+    ``tenant()`` before it queries.
+
+    Otherwise it would silently use the database in ``NAME``. The thread cannot inherit the tenant,
+    because it may be a pool's worker that later serves other tenants."""
     if unknown := _unknown_tenants():
         thread.run = partial(_run_in, _Scope(unknown), thread.run)
     start(thread)
 
 
 def after_fork() -> None:
-    """Treat a forked process like a new thread. A pool forks its workers at its first job."""
+    """Make a process that was forked inside a tenant enter ``tenant()`` before it queries. It must
+    not inherit the tenant, because a pool forks its workers at its first job and reuses them for
+    others."""
     if unknown := _unknown_tenants():
         _scope.set(_Scope(unknown))
 
 
 def _unknown_tenants() -> Tenants:
-    return {alias: _UNKNOWN for alias, name in current_tenants().items() if name}
+    return {alias: _UNKNOWN_TENANT for alias, name in current_tenants().items() if name}
 
 
 def submit_job(submit: Any, pool: Any, job: Any, /, *args: Any, **options: Any) -> Any:

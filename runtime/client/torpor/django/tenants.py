@@ -23,14 +23,15 @@ from torpor.errors import NoSuchDatabase
 
 
 def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
-    """Create a tenant with all tables. Of several callers with one name, only one succeeds.
+    """Create a tenant's database with all its tables. If several callers create the same tenant,
+    only one succeeds.
 
     Raises:
         ValueError: The name is not valid, or does not match ``TORPOR_TENANTS``.
         torpor.Conflict: The tenant exists.
         torpor.TorporError: Any other failure of the cluster.
     """
-    connection = _checked(name, using)
+    connection = _connection_for_tenant(name, using)
     template = connection.database_of(template_of(connection))
     client = connection.torpor
     try:
@@ -49,7 +50,7 @@ def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
         ValueError: As for :func:`create_tenant`.
         torpor.NoSuchDatabase: There is no such tenant.
     """
-    connection = _checked(name, using)
+    connection = _connection_for_tenant(name, using)
     connection.torpor.database(connection.database_of(name)).drop()
 
 
@@ -63,7 +64,8 @@ def list_tenants(*, using: str = DEFAULT_DB_ALIAS) -> list[str]:
 
 
 def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
-    """Return whether there is a tenant of this name, which may be any text. This wakes nothing."""
+    """Return whether a tenant of this name exists. An invalid name returns False, and raises no
+    error. This wakes no database."""
     connection = _connection(using)
     if not is_tenant(name, connection):
         return False
@@ -75,13 +77,15 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
 
 
 def template_of(connection: Any) -> str:
-    """Return the name with which :func:`tenant` reaches the template."""
+    """Return the name to pass to :func:`tenant` in order to reach the template, the database of
+    which new tenants are forks."""
     return "template" if connection.database_of("") else f"{connection.address.database}-template"
 
 
 def _connection(using: str) -> Any:
-    """Return an alias's connection, if the running code may use it. A test that has no test
-    database still has the real settings, and Django stops it only when it opens a cursor."""
+    """Return the connection of the alias ``using``, after opening a cursor to check that it may be
+    used. A test without a test database still has the real settings, and Django blocks it only at a
+    cursor."""
     connection = connections[using]
     connection.cursor().close()
     return connection
@@ -94,14 +98,14 @@ def _pattern() -> str:
 
 
 def is_tenant(name: str, connection: Any) -> bool:
-    """Return whether a tenant may have this name. A visitor chooses the name, so it must not lead
-    to the template or to the alias's own data."""
+    """Return whether this is a valid name for a tenant. The name may come from a web request, so
+    the names of the template and of the project's own database are rejected."""
     database = connection.database_of(name)
     is_reserved = name == template_of(connection) or database == connection.address.database
     return fnmatchcase(name, _pattern()) and bool(NAME.fullmatch(database)) and not is_reserved
 
 
-def _checked(name: str, using: str) -> Any:
+def _connection_for_tenant(name: str, using: str) -> Any:
     connection = _connection(using)
     if not is_tenant(name, connection):
         raise ValueError(

@@ -29,8 +29,9 @@ T = TypeVar("T")
 
 
 class _AsyncClient(AsyncClient):
-    """A client that shares the process's certificates and list of gateways. It has its own socket,
-    because that belongs to one event loop, and the engine's pool has to close it there."""
+    """An asynchronous client that shares the process's certificates and list of gateways. It does
+    not share its socket, because that is used in one event loop, where the engine's pool has to
+    close it."""
 
     def __init__(
         self,
@@ -47,7 +48,8 @@ class _AsyncClient(AsyncClient):
 
 
 class _Client(SharedClient):
-    """A client that lets other tasks run while it waits. It must be used in a greenlet."""
+    """A client with the blocking interface that lets other tasks run while it waits. It must be
+    called in one of SQLAlchemy's greenlets."""
 
     def __init__(self, app: str, peers: Sequence[str], key: str, **options: Any) -> None:
         super().__init__(app, peers, key, **options)
@@ -64,7 +66,7 @@ class _StreamingCursor(dbapi.Cursor):
     """The cursor for ``AsyncConnection.stream``, which fetches its rows in a greenlet."""
 
     async def _async_soft_close(self) -> None:
-        """SQLAlchemy calls this after a statement."""
+        """Do nothing. SQLAlchemy calls this method after a statement, so it has to exist."""
 
 
 class _BufferedCursor(_StreamingCursor):
@@ -86,7 +88,8 @@ class _ExecutionContext(SQLiteExecutionContext):
 
 
 class _Module:
-    """Our DB-API module, with connections that let other tasks run."""
+    """A stand-in for the module :mod:`torpor.dbapi`, whose connections let other tasks run while
+    they wait for the server."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(dbapi, name)
@@ -112,12 +115,13 @@ class AsyncTorporDialect(TorporDialect):
         return AsyncAdaptedQueuePool
 
     def do_terminate(self, dbapi_connection: Any) -> None:
-        """Close a connection whose task was cancelled, or whose gateway is down. Outside a
-        greenlet, or if closing is slow, the server holds the transaction until it expires."""
+        """Close a connection whose task was cancelled, or whose gateway is down. If this is called
+        outside a greenlet, or closing takes too long, the server holds the transaction until it
+        expires."""
         if in_greenlet():
-            await_only(_closed(dbapi_connection))
+            await_only(_close_shielded(dbapi_connection))
 
 
-async def _closed(connection: dbapi.Connection) -> None:
+async def _close_shielded(connection: dbapi.Connection) -> None:
     with anyio.move_on_after(ROLLBACK_TIMEOUT_S, shield=True):
         await greenlet_spawn(connection.close)

@@ -19,7 +19,7 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import URL, Connection
 
 from torpor import dbapi
-from torpor.dsn import where
+from torpor.dsn import dsn_from_parts
 from torpor.session import TEMPORARY_LOST
 
 AUTOCOMMIT: Final = "AUTOCOMMIT"
@@ -47,27 +47,27 @@ class TorporDialect(SQLiteDialect):
             (name, value) for name, values in url.normalized_query.items() for value in values
         ]
         try:
-            found = where(
+            dsn = dsn_from_parts(
                 url.username, url.password or "", url.host, url.port, url.database or "", options
             )
         except ValueError as error:
             raise exc.ArgumentError(str(error)) from None
-        self._default = AUTOCOMMIT if found.autocommit else SERIALIZABLE
-        given = {
-            "app": found.app,
-            "database": found.database,
-            "key": found.key,
-            "peers": found.peers,
+        self._default = AUTOCOMMIT if dsn.autocommit else SERIALIZABLE
+        arguments = {
+            "app": dsn.app,
+            "database": dsn.database,
+            "key": dsn.key,
+            "peers": dsn.peers,
         }
-        given |= {"autocommit": bool(found.autocommit)}
-        given |= {} if found.ca is None else {"ca": found.ca}
-        given |= {} if found.timeout is None else {"timeout": found.timeout}
-        given |= {} if found.consistency is None else {"consistency": found.consistency}
-        given |= {
-            "isolation_level": found.transaction_mode or "",
-            "foreign_keys": found.foreign_keys,
+        arguments |= {"autocommit": bool(dsn.autocommit)}
+        arguments |= {} if dsn.ca is None else {"ca": dsn.ca}
+        arguments |= {} if dsn.timeout is None else {"timeout": dsn.timeout}
+        arguments |= {} if dsn.consistency is None else {"consistency": dsn.consistency}
+        arguments |= {
+            "isolation_level": dsn.transaction_mode or "",
+            "foreign_keys": dsn.foreign_keys,
         }
-        return [], given
+        return [], arguments
 
     # Transactions.
 
@@ -106,8 +106,9 @@ class TorporDialect(SQLiteDialect):
         return True
 
     def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
-        """Whether the connection is unusable after this error. One that has lost only its
-        transaction can begin another."""
+        """Whether SQLAlchemy must discard the connection after this error. That is so only if the
+        connection has lost its temporary objects. If it has lost only its transaction, it can begin
+        another."""
         problem = e.problem if isinstance(e, dbapi.Error) else None
         return problem is not None and problem.type == TEMPORARY_LOST
 

@@ -1,9 +1,9 @@
-"""libSQL's embedded replicas, by the gRPC-Web protocol of sqld.
+"""Serves libSQL's embedded replicas, by the gRPC-Web protocol of sqld, libSQL's server.
 
 The messages are those of ``libsql-replication/proto/`` in libSQL's repository. A client stores the
-number of the last frame that it has got, and does not count frames. So that number is a head. The
-client's other protocol does count frames, and is rejected at ``GET info``.
-"""
+number of the last frame that it has got, and does not count frames. So the gateway sends the
+database's head, which identifies its contents, as that number. The client's other protocol does
+count frames, and is rejected at ``GET info``."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ _ENVELOPE: Final = struct.Struct(">BI")
 """The flags and the length that precede a message in gRPC."""
 _TRAILER: Final = _ENVELOPE.pack(128, 15) + b"grpc-status:0\r\n"
 _FRAME: Final = struct.Struct("<Q8xII")
-"""The header of a frame: its number, that of its page, and the database's size if it commits."""
+"""The header of a replication frame, which carries one page: the frame's number, the page's number,
+and the database's size in pages if the frame commits (otherwise 0)."""
 _FRAME_FIELD: Final = b"\n" + varint(_FRAME.size + PAGE)
 _FRAME_PREFIX: Final = b"\n" + varint(len(_FRAME_FIELD) + _FRAME.size + PAGE) + _FRAME_FIELD
 """The tags and lengths that precede each frame in the message ``Frames``."""
@@ -40,26 +41,26 @@ _NO_ID: Final = uuid.UUID(int=0)
 
 @frozen
 class Embedded:
-    """The endpoints of one worker. Each raises :class:`ApiError`."""
+    """The gRPC endpoints that libSQL's embedded replicas call. Each may raise :class:`ApiError`."""
 
     pulls: Pulls
     queues: Queues
 
     async def hello(self, exchange: Exchange) -> None:
-        """Name the database's log. A new name makes the client start over. That is needed after a
-        restore, because its file may be newer than both the head that it names and the restored
-        contents."""
+        """Answer a replica's handshake with the id of the database's replication log. A new id
+        makes the client start over. So the id changes with each restore, because the client's file
+        may be newer than both the head that it reports and the restored contents."""
         await self._message(exchange)
         call = begin_call(exchange, "", b"", self.pulls.runs.config.query_timeout_s)
         name = checked(call, exchange.database)
-        log = _NO_ID
+        log_id = _NO_ID
         try:
             described = await self.queues.describe(call.app, name, call.deadline)
-            log = uuid.uuid5(_NO_ID, f"{described.incarnation} {described.restored}")
+            log_id = uuid.uuid5(_NO_ID, f"{described.incarnation} {described.restored}")
         except ApiError as problem:
             if problem.type != "no-such-database":
                 raise
-        ids = delimited(1, str(log).encode()) + delimited(3, str(log).encode())
+        ids = delimited(1, str(log_id).encode()) + delimited(3, str(log_id).encode())
         session = delimited(4, str(_NO_ID).encode())
         # The client pulls until it has reached the index in field 5, so 0 makes it pull once.
         await _respond(exchange, ids + session + integer(5, 0))
@@ -82,7 +83,8 @@ class Embedded:
             await pages.send(exchange, _ENVELOPE.pack(0, size), framing, _TRAILER)
 
     async def describe(self, exchange: Exchange) -> None:
-        """Describe a statement that the replica is about to forward."""
+        """Respond with the parameters and result columns of a statement that the replica is about
+        to forward."""
         await _respond(exchange, await (await self._forwarded(exchange)).describe())
 
     async def execute(self, exchange: Exchange) -> None:

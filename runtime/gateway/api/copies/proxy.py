@@ -34,11 +34,13 @@ _NO_STATE: Final = (
     "both BEGIN and COMMIT works with executeMultiple()"
 )
 _CODES: Final = {"SQLITE_BUSY": 5, "SQLITE_READONLY": 8, "SQLITE_FULL": 13, "SQLITE_CONSTRAINT": 19}
-"""SQLite's result codes for those of Hrana. Any other error is SQLITE_ERROR."""
+"""Maps Hrana's error codes to SQLite's numeric result codes. Any other error becomes
+SQLITE_ERROR."""
 _NULL, _INTEGER, _FLOAT, _TEXT, _BLOB = range(5)
-"""The variants of a value, which is encoded with Rust's bincode."""
+"""The tags for the type of an SQL value, which the client encodes with Rust's bincode."""
 _NOT: Final = 3
-"""The field of a condition that negates another."""
+"""The number of the protobuf field that makes a step's condition the negation of another
+condition."""
 _HRANA_VERSION: Final = 3
 
 
@@ -68,8 +70,8 @@ class _Rows(Struct):
 
 
 class Forwarded:
-    """One message of a replica, which is the body of ``call``. The coroutines return the response,
-    and raise :class:`ApiError`."""
+    """A gRPC request in which an embedded replica forwards statements. It is the body of ``call``.
+    The coroutines return the encoded response, and may raise :class:`ApiError`."""
 
     def __init__(self, runs: Runs, call: Call, database: str) -> None:
         self._runs = runs
@@ -80,7 +82,8 @@ class Forwarded:
         self._stream.closing = True
 
     async def describe(self) -> bytes:
-        """Answer a ``DescribeRequest``."""
+        """Answer a ``DescribeRequest`` with the result columns and the parameters of its
+        statement."""
         try:
             response = await self._stream.answer(messages.Describe(sql=self._message.text(2)))
         except Error as error:
@@ -111,7 +114,9 @@ class Forwarded:
         return b"".join(delimited(1, result) for result in results)
 
     async def _steps(self) -> list[BatchStep]:
-        """Translate the program. Raises :class:`Error` if it needs a later message."""
+        """Translate the statements of a ``ProgramReq`` into the steps of a Hrana batch. Raises
+        :class:`Error` if they would leave state for a later request: an open transaction, or
+        foreign keys switched off."""
         program = Message(self._message.data(2), PER_TEXT * self._runs.config.statements)
         steps: list[BatchStep] = []
         is_open = False
@@ -130,7 +135,7 @@ class Forwarded:
             steps.append(BatchStep(statement, Condition("ok", len(steps) - 1) if steps else None))
         if not steps:
             raise malformed()
-        if is_open or _switches_keys_off(steps[-1].stmt.sql or ""):
+        if is_open or _disables_foreign_keys(steps[-1].stmt.sql or ""):
             raise Error("", _NO_STATE)
         if has_transaction:
             in_transaction = Condition("not", cond=Condition("is_autocommit"))
@@ -150,7 +155,7 @@ class Forwarded:
         return delimited(2, *fields)
 
 
-def _switches_keys_off(sql: str) -> bool:
+def _disables_foreign_keys(sql: str) -> bool:
     """Return whether a statement switches foreign keys off. Hrana accepts that at the end of a
     stream, but this client would expect it to last, and a DELETE would then cascade."""
     if lexer.split(sql, 1)[0][1] != "pragma":
@@ -206,6 +211,7 @@ def _column(column: _Column) -> bytes:
 
 
 def _error(error: Error) -> bytes:
-    """Return the field ``error``, which has the same number in both responses."""
+    """Encode an error as the protobuf field ``error``, which has the same number in the response to
+    a describe request and in the result of a statement."""
     code = _CODES.get(error.code, 1)
     return delimited(1, integer(1, code), delimited(2, error.message.encode()), integer(3, code))

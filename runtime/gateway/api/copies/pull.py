@@ -2,8 +2,8 @@
 
 The pages come from ordinary reads. So routing, failover, sealed replicas, tokens, fair shares and
 pending migrations need no code here. The reads are *passive*: they neither wake a database nor keep
-it awake. Nothing is sent before the last page is known, because both protocols begin with the
-outcome. Until then the pages wait in a temporary file.
+it awake. Nothing is sent before the last page is known, because both sync protocols need the
+outcome before the first page. Until then the pages wait in a temporary file.
 """
 
 from __future__ import annotations
@@ -31,24 +31,29 @@ from runtime.gateway.edge.exchange import Exchange
 
 _PIECE_PAGES: Final = 64
 _TEXT: Final = "-- sync of a local copy"
-"""Stands for a pull in the statistics and in the log of slow queries."""
+"""The SQL text under which the sync of a local copy appears in the statistics and in the log of
+slow queries."""
 _SMALL_PAGES: Final = 1024
-"""A first copy with more pages than this is large."""
+"""A client's first sync counts as large if the database has more pages than this. It then takes a
+slot from :attr:`Pulls.first_slots`."""
 
 Framing = Callable[[int, bool], bytes]
 """Returns the bytes that precede a page, given its number and whether it is the last one."""
 
 
 class Pages:
-    """What turns a copy into the contents ``head``, which have ``count`` pages. Its memory grows by
-    only a few bytes for each page."""
+    """The pages that a client's local copy lacks. With them, the copy has the state that ``head``
+    identifies, whose size is ``count`` pages. The pages are kept in a temporary file, so each takes
+    only a few bytes of memory."""
 
     def __init__(self, file: TemporaryFile) -> None:
         self._file = file
         self._numbers = array("I")
-        """The number of each page in the file. A later page replaces one with the same number."""
+        """The database page number of each page in the temporary file, in order. A later page
+        supersedes an earlier one with the same number."""
         self._places: Sequence[int] = ()
-        """The places in the file of the pages to send."""
+        """The indexes, within the temporary file, of the pages to send. Superseded pages are left
+        out."""
         self.head = 0
         self.count = 0
 
@@ -56,7 +61,8 @@ class Pages:
         return len(self._places)
 
     def add(self, part: Part) -> None:
-        """Append the next part. This blocks unless it is the first. Raises :class:`NoRoom`."""
+        """Append the pages of the next part to the temporary file. For any part but the first this
+        may block on the disk, so call it in a thread. Raises :class:`NoRoom`."""
         self.head = part.head
         self.count = part.count
         self._file.xWrite(b"".join(part.pages.values()), len(self._numbers) * PAGE)
@@ -86,7 +92,7 @@ class Pages:
         self, exchange: Exchange, prefix: bytes, framing: Framing, suffix: bytes
     ) -> None:
         """Write the body of a response that has begun. Raises :class:`ApiError` if the credential
-        ends meanwhile.
+        expires or is revoked meanwhile.
 
         The response has to be chunked, because pyturso ignores ``Content-Length``, and would commit
         a response that is cut between two pages. Each chunk also ends within a page, so that the
@@ -102,18 +108,20 @@ class Pages:
 
 @frozen
 class Pulls:
-    """The pulls of one worker. ``slots`` limits those that have several parts. Clients never retry,
-    so further pulls wait for a slot."""
+    """Collects the pages for the syncs (*pulls*) of local copies in one worker. ``slots`` limits
+    the concurrent pulls that need more than one read. Clients never retry, so further pulls wait
+    for a slot."""
 
     runs: Runs
     slots: Shares
     first_slots: Shares
-    """The slots of large first copies, which a slow client holds for minutes."""
+    """A separate pool for the first syncs of large databases, because a slow client holds such a
+    slot for minutes."""
 
     @asynccontextmanager
     async def since(self, call: Call, name: str, progress: Progress) -> AsyncGenerator[Pages]:
-        """Collect the pages that the copy at ``progress`` lacks. They are valid within the block.
-        Raises :class:`ApiError`."""
+        """Collect the pages that a local copy lacks, given its current state in ``progress``. The
+        yielded pages are valid only within the ``async with`` block. Raises :class:`ApiError`."""
         limits = self.runs.config.of_sessions
         scratch = Scratch(limits.scratch, limits.scratch_bytes, limits.keep_free, enabled=True)
         with ExitStack() as held:

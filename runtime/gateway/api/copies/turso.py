@@ -1,7 +1,8 @@
 """Turso Sync's ``POST pull-updates``, for ``@tursodatabase/sync`` and ``pyturso``.
 
 The messages are those of ``sync/engine/src/server_proto.rs`` in Turso's repository. A client stores
-a *revision*, which it never interprets. So the revision is a head.
+a *revision*, which it never interprets. So the gateway puts the database's head, which identifies
+its contents, into the revision.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _QUERY_SELECTOR: Final = 7
 _POLL_S: Final = 1.0
 """The interval at which a long poll reads a database whose changes cannot be followed, for example
 because it does not exist yet."""
-_WHOLE: Final = (
+_ONLY_WHOLE_DATABASES: Final = (
     "Torpor syncs whole databases without a remote key: remove the options for partial sync, "
     "pullBytesThreshold and remote encryption"
 )
@@ -47,22 +48,22 @@ _WHOLE: Final = (
 
 @frozen
 class TursoSync:
-    """The endpoint of one worker."""
+    """Serves ``POST pull-updates``, with which a Turso Sync client updates its local copy."""
 
     pulls: Pulls
     management: Management
 
     async def pull(self, exchange: Exchange) -> None:
-        """Send the pages that a copy lacks. If there are none, wait for as long as the client
-        allows. Raises :class:`ApiError`."""
-        given = Message(await exchange.read_all(_BODY_BYTES))
-        is_partial = any(map(given.data, (_SERVER_REVISION, _PAGE_SELECTOR, _QUERY_SELECTOR)))
+        """Send the pages that the client's local copy lacks. If it is up to date, wait for a change
+        for as long as the request allows (a long poll). Raises :class:`ApiError`."""
+        message = Message(await exchange.read_all(_BODY_BYTES))
+        is_partial = any(map(message.data, (_SERVER_REVISION, _PAGE_SELECTOR, _QUERY_SELECTOR)))
         if is_partial or b"x-turso-encryption-key" in exchange.headers:
-            raise ApiError("bad-request", _WHOLE)
-        wait_s = min(given.integer(_WAIT_MS) / 1000, feed.LONGEST_WAIT_S)
+            raise ApiError("bad-request", _ONLY_WHOLE_DATABASES)
+        wait_s = min(message.integer(_WAIT_MS) / 1000, feed.LONGEST_WAIT_S)
         call = begin_call(exchange, "", b"", wait_s + self.pulls.runs.config.transfer_timeout_s)
         name = checked(call, exchange.database)
-        progress = Progress(_head_in(given.text(_CLIENT_REVISION)), for_turso=True)
+        progress = Progress(_head_in(message.text(_CLIENT_REVISION)), for_turso=True)
         wait_until = clock.monotonic() + wait_s
         cursor = ""
         while True:
@@ -73,7 +74,8 @@ class TursoSync:
                     await pages.send(exchange, _header(pages), _framing, b"")
                     return
             exchange.ticket.waits = True
-            # The first cursor comes at once, and another read follows it. So no write is missed.
+            # Without a cursor, the change feed returns one at once, and the loop reads the database
+            # again before it waits. So no write is missed between a read and the wait.
             cursor = await self._follow(call, feed.Follow(name, cursor, left_s))
 
     async def _follow(self, call: Call, follow: feed.Follow) -> str:
@@ -90,7 +92,8 @@ class TursoSync:
 
 
 def _head_in(revision: str) -> int | None:
-    """Return the head that a revision names, or None if Torpor has not issued it."""
+    """Return the head (the id of a database's contents) in a client's revision string, or None if
+    the string is not in Torpor's format."""
     match = _REVISION.fullmatch(revision)
     return int(match[1]) if match and int(match[1]) < 1 << 63 else None
 
@@ -104,6 +107,7 @@ def _header(pages: Pages) -> bytes:
 
 
 def _framing(number: int, _is_last: bool) -> bytes:
-    """Return a page's message without the page's bytes. Turso counts pages from 0."""
+    """Return the beginning of the protobuf message that carries the page ``number``: everything
+    before the page's contents. Turso counts pages from 0, and SQLite from 1."""
     fields = integer(1, number - 1) + b"\x12" + varint(PAGE)
     return varint(len(fields) + PAGE) + fields

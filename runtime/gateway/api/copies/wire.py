@@ -1,4 +1,5 @@
-"""Decodes the Protocol Buffers that clients send, in a time that does not depend on their size."""
+"""Decodes the Protocol Buffers messages that the clients of local copies send. The number of fields
+is limited, so that a large message cannot block the event loop."""
 
 from __future__ import annotations
 
@@ -12,9 +13,9 @@ _FIELDS: Final = 32
 
 
 class Message:
-    """One message, whose nested messages are decoded on demand. It may have ``limit`` fields,
-    counting each element of a repeated one. A field that is missing has its default. All methods
-    raise :class:`ApiError` if the message is malformed."""
+    """One protobuf message, whose nested messages are decoded on demand. It may have at most
+    ``limit`` fields, counting each element of a repeated field. A missing field reads as empty or
+    0. All methods raise :class:`ApiError` if the message is malformed."""
 
     def __init__(self, data: bytes, limit: int = _FIELDS) -> None:
         try:
@@ -25,14 +26,16 @@ class Message:
             raise ApiError("bad-request", f"a message has more than {limit} fields: send fewer")
 
     def repeated(self, number: int) -> list[bytes]:
-        """Return the elements of a field of bytes, texts or messages."""
+        """Return all values of the repeated field ``number``, whose type must be bytes, string or
+        message."""
         values = [value for field, value in self._fields if field == number]
         if not all(isinstance(value, bytes) for value in values):
             raise malformed()
         return values
 
     def data(self, number: int) -> bytes:
-        """Return a field of bytes, or a nested message."""
+        """Return the raw bytes of the field ``number``, which may be a nested message. If the field
+        occurs more than once, its last value counts."""
         return b"".join(self.repeated(number)[-1:])
 
     def text(self, number: int) -> str:

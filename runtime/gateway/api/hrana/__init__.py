@@ -7,7 +7,7 @@ are in ``specs/reference/libsql.md``.
 - ``stream``: interprets the requests of one stream, on the gateway that its client has reached.
 - ``runs``: executes consecutive statements by the same path as all other SQL.
 - ``http``, ``baton``: Hrana over HTTP, where the client carries the state of its stream.
-- ``socket``: Hrana over WebSocket, where the connection has it.
+- ``socket``: Hrana over WebSocket, where the gateway keeps that state with the connection.
 - ``legacy``: libSQL's HTTP API from before Hrana.
 
 See ``specs/design/gateway.md#hrana``.

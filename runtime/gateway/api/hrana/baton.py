@@ -42,9 +42,9 @@ def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Text
     if not baton:
         return Saved(), Texts({})
     try:
-        given = base64.urlsafe_b64decode(baton)
-        signature = given[:_SIGNATURE]
-        content = given[_SIGNATURE:]
+        signed = base64.urlsafe_b64decode(baton)
+        signature = signed[:_SIGNATURE]
+        content = signed[_SIGNATURE:]
         if hmac.compare_digest(signature, _signature(credential, database, content)):
             saved, texts = _decode(content)
             return saved, Texts(texts)

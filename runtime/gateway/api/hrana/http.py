@@ -34,14 +34,15 @@ from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, cont
 SOCKET: Final = "/db/NAME/"
 _UPLOAD: Final = "v1/upload"
 _DUMP: Final = "dump"
-"""The paths of Turso's import into an empty database, and of its export as SQL. They are not a part
-of Hrana, but have the same base URL."""
+"""``_UPLOAD`` is the path of Turso's import into an empty database, and ``_DUMP`` that of its
+export as SQL. They are not a part of Hrana, but have the same base URL."""
 PULL: Final = "pull-updates"
 HELLO: Final = "wal_log.ReplicationLog/Hello"
 FRAMES: Final = "wal_log.ReplicationLog/BatchLogEntries"
 DESCRIBE: Final = "proxy.Proxy/Describe"
 EXECUTE: Final = "proxy.Proxy/Execute"
-"""The paths of local copies (:mod:`runtime.gateway.api.copies`), which have that base URL too."""
+"""``PULL`` to ``EXECUTE`` are the paths that the clients of local copies request
+(:mod:`runtime.gateway.api.copies`), relative to a database's base URL."""
 GRPC: Final = "application/grpc-web+proto"
 _INFO: Final = "info"
 _OPERATIONS: Final = (
@@ -49,10 +50,11 @@ _OPERATIONS: Final = (
     *(_UPLOAD, _DUMP, _INFO, PULL, HELLO, FRAMES, DESCRIBE, EXECUTE),
 )
 PATHS: Final = frozenset(SOCKET + operation for operation in ("", *_OPERATIONS))
-"""What logs and metrics show in place of the paths."""
+"""The paths as logs and metrics show them, with ``NAME`` in place of the database's name."""
 _PROBES: Final = ("v2", "v3", "health", "version")
 _FRAME_LOG: Final = r"(?:sync|export)/.*"
-"""The paths of libSQL's protocol that counts frames, which begins with ``GET info``."""
+"""A pattern for the paths of libSQL's offline sync protocol, which Torpor rejects. That protocol
+counts WAL frames, and begins with ``GET info``."""
 _KNOWN: Final = "|".join(map(re.escape, (*_OPERATIONS, *_PROBES)))
 _PATH: Final = re.compile(
     rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_FRAME_LOG})"
@@ -63,10 +65,10 @@ _NO_FRAME_LOG: Final = (
     "embedded replica of @libsql/client or a copy of pyturso, and write with a remote client"
 )
 _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST/db/NAME/"
-_OF_TEXTS: Final = (messages.StoreSql, messages.CloseSql)
-_RUNNING: Final = (messages.Execute, messages.Batch, messages.Script)
+_STORED_SQL_REQUESTS: Final = (messages.StoreSql, messages.CloseSql)
+_EXECUTING_REQUESTS: Final = (messages.Execute, messages.Batch, messages.Script)
 _ENTRIES: Final = 2_000
-"""A cursor sends this many entries at a time."""
+"""The response to a cursor request is written in chunks of this many entries (lines of JSON)."""
 
 
 class _Pipeline(Struct):
@@ -98,17 +100,18 @@ def serves(method: str, path: str) -> bool:
 
 
 def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
-    """Return the name of the database that a request names, or an empty string if it names none.
-    Raises :class:`ApiError`."""
-    found = {in_path or "", headers.get(b"x-namespace", b"").decode("latin-1")}
+    """Return the database name from a request's path, its header ``x-namespace``, or its host name
+    below ``domain``. Returns an empty string if none of them names one. Raises :class:`ApiError` if
+    they name different databases."""
+    names = {in_path or "", headers.get(b"x-namespace", b"").decode("latin-1")}
     if domain:
         host = headers.get(b"host", b"").decode("latin-1").partition(":")[0].lower().rstrip(".")
         if host.partition(".")[2] == domain:
-            found.add(host.partition(".")[0])
-    found.discard("")
-    if len(found) > 1:
+            names.add(host.partition(".")[0])
+    names.discard("")
+    if len(names) > 1:
         raise violation("the path, the host and x-namespace name different databases")
-    return found.pop() if found else ""
+    return names.pop() if names else ""
 
 
 def only_database(caller: Caller) -> str:
@@ -120,15 +123,16 @@ def only_database(caller: Caller) -> str:
 
 
 def call_of(request: ClientRequest, message: bytes, config: WorkerConfig) -> Call:
-    """Create the call for one message of an authenticated client. The call counts as a write,
-    because an unexpected exception may come after a write. Each run then sets the flag for its own
-    statements."""
+    """Create the call for one message of an authenticated client. The call is marked as a write, so
+    that an unexpected exception is reported as "may have committed". Each run of statements then
+    sets ``writes`` for itself."""
     timeout_s = max(config.transaction_timeout_s, config.query_timeout_s)
     return begin_call(request, "", message, timeout_s, writes=True)
 
 
 class Http:
-    """The endpoints of one worker. ``copies`` has the handlers of local copies, by their paths."""
+    """Serves libSQL's HTTP endpoints in one worker. ``copies`` has the handlers for the sync
+    requests of local copies, by path."""
 
     def __init__(
         self,
@@ -147,9 +151,9 @@ class Http:
     async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
         """Return the caller and the handler of a request whose path :func:`serves` accepts. Raises
         :class:`ApiError`."""
-        found = _PATH.fullmatch(exchange.path)
-        assert found is not None
-        operation = found["known"] or found["other"] or found["below"] or ""
+        match = _PATH.fullmatch(exchange.path)
+        assert match is not None
+        operation = match["known"] or match["other"] or match["below"] or ""
         headers = exchange.headers
         if operation not in _OPERATIONS and re.fullmatch(_FRAME_LOG, operation):
             raise ApiError("not-found", _NO_FRAME_LOG)
@@ -165,9 +169,9 @@ class Http:
         check_application(headers, caller)
         exchange.path = SOCKET + operation
         # The client's URL lacks the last slash, so resolving the relative path has replaced NAME.
-        if found["unnamed"]:
+        if match["unnamed"]:
             raise ApiError("not-found", _NO_NAME)
-        named = database_of(found["name"], headers, self._config.domain)
+        named = database_of(match["name"], headers, self._config.domain)
         exchange.database = named or only_database(caller)
         method = "GET" if operation in (_DUMP, _INFO) else "POST"
         if exchange.method != method:
@@ -191,13 +195,13 @@ class Http:
         credential = presented(exchange.headers)
         await self._runs.scheduler.yield_if_large(call.ticket.tenant, body)
 
-        def opened(given: str | None) -> tuple[Stream, Texts]:
-            saved, texts = baton.read(credential, name, given)
+        def open_stream(client_baton: str | None) -> tuple[Stream, Texts]:
+            saved, texts = baton.read(credential, name, client_baton)
             stream = Stream(self._runs, name, int(operation[1]), saved)
             stream.receive(call)
             return stream, texts
 
-        def head(saved: Saved | None, texts: Texts) -> bytes:
+        def response_start(saved: Saved | None, texts: Texts) -> bytes:
             written = b'"%b"' % baton.write(credential, name, saved, texts) if saved else b"null"
             return b'{"baton":%b,"base_url":null' % written
 
@@ -206,29 +210,29 @@ class Http:
                 answer = await legacy.answer(self._runs, call, name)
             elif operation.endswith("pipeline"):
                 pipeline = decode(_PIPELINE, body)
-                stream, texts = opened(pipeline.baton)
+                stream, texts = open_stream(pipeline.baton)
                 results, closed = await self._pipeline(call, pipeline, stream, texts)
                 answer = b'%b,"results":[%b]}' % (
-                    head(None if closed else stream.saved, texts),
+                    response_start(None if closed else stream.saved, texts),
                     b",".join(results),
                 )
             elif operation.endswith("cursor"):
                 cursor = decode(_CURSOR, body)
-                stream, texts = opened(cursor.baton)
+                stream, texts = open_stream(cursor.baton)
                 request = messages.Batch(cursor.batch)
                 texts.resolve(request, config.body_bytes)
                 # The baton is the first line of the response, but depends on the outcome. So the
                 # whole batch runs before anything is sent.
                 entries = await cursor_entries(stream, request)
                 exchange.begin(200, "application/x-ndjson")
-                lines = [head(stream.saved, texts) + b"}", *islice(entries, _ENTRIES)]
+                lines = [response_start(stream.saved, texts) + b"}", *islice(entries, _ENTRIES)]
                 while lines:
                     piece, lines = b"\n".join([*lines, b""]), [*islice(entries, _ENTRIES)]
                     await exchange.write(piece, last=not lines)
                     await self._runs.scheduler.yield_if_large(call.ticket.tenant, piece)
                 return
             else:
-                answer = await self._version_1(operation, body, opened(None)[0])
+                answer = await self._version_1(operation, body, open_stream(None)[0])
         except Error as error:
             await exchange.respond(error.json(), JSON, 400)
         else:
@@ -240,11 +244,11 @@ class Http:
         """Run a pipeline. Return the result of each request, and whether the stream was closed."""
         # Everything is checked first, so that a broken pipeline has no effect.
         results: list[bytes] = []
-        left = self._config.body_bytes
+        bytes_left = self._config.body_bytes
         closed = False
         scheduler = self._runs.scheduler
         large = len(call.body) > SMALL
-        last = 0  # the last request that runs statements
+        last_with_sql = 0  # The index of the last request that runs statements.
         for n, request in enumerate(pipeline.requests):
             if large:
                 await scheduler.yield_if_large(call.ticket.tenant, call.body)
@@ -252,22 +256,22 @@ class Http:
                 raise violation("a request follows the close of its stream")
             closed = isinstance(request, messages.Close)
             results.append(b"")
-            if isinstance(request, _OF_TEXTS):
+            if isinstance(request, _STORED_SQL_REQUESTS):
                 try:
                     results[-1] = _ok(texts.apply(request))
                 except Error as error:
                     results[-1] = _failed(error)
             elif not isinstance(request, messages.Close):
-                left -= texts.resolve(request, left)
-                last = n if isinstance(request, _RUNNING) else last
+                bytes_left -= texts.resolve(request, bytes_left)
+                last_with_sql = n if isinstance(request, _EXECUTING_REQUESTS) else last_with_sql
         for n, request in enumerate(pipeline.requests):
             if large:
                 await scheduler.yield_if_large(call.ticket.tenant, call.body)
-            stream.closing = closed and n == last
+            stream.closing = closed and n == last_with_sql
             if isinstance(request, messages.Close):
                 await stream.close()
                 results[n] = _ok(b'{"type":"close"}')
-            elif not isinstance(request, _OF_TEXTS):
+            elif not isinstance(request, _STORED_SQL_REQUESTS):
                 try:
                     results[n] = _ok(await stream.answer(request))
                 except Error as error:
@@ -316,8 +320,9 @@ async def send_error(exchange: Exchange, problem: ApiError) -> None:
 
 
 async def _info(exchange: Exchange) -> None:
-    """Reject the protocol that counts frames, after which an embedded replica goes on with gRPC. It
-    would report any error there as a timeout. Only the status 401 here reaches its program."""
+    """Answer ``GET info`` with 404, which rejects libSQL's offline sync protocol, and makes an
+    embedded replica go on with gRPC. A wrong credential gets 401 here, because the client would
+    report any error in gRPC as a timeout."""
     if not exchange.caller.opens(exchange.database):
         raise ApiError("unauthorized", "this key or token is for another database")
     raise ApiError("not-found", _NO_FRAME_LOG)

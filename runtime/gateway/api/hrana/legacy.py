@@ -33,8 +33,8 @@ class _Batch(Struct):
 
 
 class _Result(Struct):
-    """The members of Torpor's own result that this API has. The driver reports ``rows_written`` as
-    a statement's count of changed rows."""
+    """The members of Torpor's own result that this API returns. ``rows_affected`` is sent as
+    ``rows_written``, which the JDBC driver reports as a statement's count of changed rows."""
 
     columns: list[str] = []
     rows: list[Raw] = []
@@ -71,5 +71,6 @@ async def answer(runs: Runs, call: Call, database: str) -> bytes:
 
 
 async def version(exchange: Exchange) -> None:
-    """Respond with a name, a version and a remark, which is the form that the driver expects."""
+    """Answer ``GET version`` with the server's name, its version and a remark in parentheses, which
+    is the form that DBeaver's JDBC driver expects."""
     await exchange.respond(f"torpor {__version__} (libSQL's HTTP API)".encode(), "text/plain")

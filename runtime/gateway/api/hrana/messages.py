@@ -1,4 +1,4 @@
-"""Hrana's requests as types, their statements in the form of the SQL path, and Hrana's errors.
+"""The types of Hrana's requests, the conversion of their arguments, and Hrana's errors.
 
 Unknown members are ignored, as the specification requires. Error codes are those of sqld, libSQL's
 server, because ORMs test for them.
@@ -23,7 +23,7 @@ T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
 
 _CONDITION_DEPTH: Final = 20
-_HALF_A_PAIR: Final = re.compile(
+_LONE_SURROGATE: Final = re.compile(
     rb"\\u[dD](?:[89abAB]%b(?!\\u[dD][c-fC-F])|(?<!\\u[dD][89abAB]..\\u[dD])[c-fC-F]%b)"
     % (b"[0-9a-fA-F]{2}", b"[0-9a-fA-F]{2}")
 )
@@ -58,7 +58,8 @@ class NamedArg(Struct, gc=False):
 
 
 class Sql(Struct, kw_only=True, gc=False):
-    """An SQL text, or the id of a stored one."""
+    """The SQL of a request: either the text itself, or the id of a text that the client has stored
+    with ``store_sql``."""
 
     sql: str | None = None
     sql_id: Id | None = None
@@ -132,9 +133,9 @@ StreamRequest = Execute | Batch | Script | Describe | GetAutocommit
 
 
 class Error(Exception):
-    """The error of one request or step. Its stream can still be used.
+    """An error that fails one Hrana request or batch step, but leaves its stream usable.
 
-    ``extended``: SQLite's extended result code, by its name."""
+    ``extended`` is the name of SQLite's extended result code, if there is one."""
 
     def __init__(self, code: str, message: str, extended: str = "") -> None:
         super().__init__(message)
@@ -148,9 +149,11 @@ class Error(Exception):
 
 
 OUTCOME_UNKNOWN: Final = "OUTCOME_UNKNOWN"
-"""A write may have committed. No client knows this code, so none retries after it."""
+"""The error code for a write that may or may not have committed. No libSQL client knows this code,
+so none retries after it."""
 TRANSACTION_CLOSED: Final = "TRANSACTION_CLOSED"
-"""The transaction was rolled back. libSQL's client has this code for a local file."""
+"""The error code for a statement whose transaction has been rolled back. libSQL's client uses the
+same code when that happens in a local file."""
 _CODES: Final = {
     "conflict": "SQLITE_BUSY",
     "busy": "OVERLOADED",
@@ -176,7 +179,7 @@ def error_of(problem: ApiError) -> Error:
     if problem.type != "sql-error":
         return Error(_CODES.get(problem.type, problem.type.upper().replace("-", "_")), detail)
     if problem.code == "SQLITE_RANGE":
-        return _arguments(detail)
+        return _invalid_arguments(detail)
     code = "_".join(problem.code.split("_")[:2])
     if code in ("", "SQLITE_ERROR"):
         syntax = any(words in detail for words in _SYNTAX)
@@ -193,13 +196,15 @@ def violation(detail: str) -> ApiError:
 def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
     """Decode a message. Half of a surrogate pair, which a JavaScript string may contain, becomes
     U+FFFD, as it does when libSQL's client writes to a local file. Raises :class:`ApiError`."""
-    check_allocations(message, b"[{")  # members cost nothing here, since objects become structs
+    # Members of objects are not counted, because objects are decoded into structs, whose fields
+    # need no allocations.
+    check_allocations(message, b"[{")
     try:
         try:
             return decoder.decode(message)
         except msgspec.DecodeError:
             plain = message.replace(rb"\\", rb"\u005c")  # now each backslash begins an escape
-            return decoder.decode(_HALF_A_PAIR.sub("\ufffd".encode(), plain))
+            return decoder.decode(_LONE_SURROGATE.sub("\ufffd".encode(), plain))
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise violation(f"this is not a Hrana message in JSON: {error}") from None
 
@@ -245,15 +250,16 @@ def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bo
 
 
 def arguments(stmt: Stmt) -> tuple[list[Any], dict[str, Any] | None]:
-    """The arguments of a statement by position and by name. Raises :class:`Error`."""
+    """Convert a statement's arguments to Python values. Returns the positional arguments, and the
+    named ones or None. Raises :class:`Error` if there are too many, or one is invalid."""
     args = stmt.args or ()
     named = stmt.named_args or ()
     if max(len(args), len(named)) > PARAMETERS:
-        raise _arguments(f"a statement may have {PARAMETERS} arguments")
+        raise _invalid_arguments(f"a statement may have {PARAMETERS} arguments")
     return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} if named else None
 
 
-def _arguments(detail: str) -> Error:
+def _invalid_arguments(detail: str) -> Error:
     return Error("ARGS_INVALID", f"Arguments do not match SQL parameters: {detail}")
 
 

@@ -30,12 +30,14 @@ from runtime.gateway.routing.executor import Executor
 
 _BACKOFF_S: Final = 0.5
 PASSIVE_S: Final = 5.0
-"""How long a passive read waits for a database to finish falling asleep. Then it wakes it."""
+"""How long :meth:`Runs.read_passively` retries while a database is falling asleep. After that, it
+sends an ordinary read, which wakes the database."""
 _RETRY_S: Final = 0.1
 
 
 class Runs:
-    """The runs of all streams of one worker."""
+    """Executes the runs (sequences of consecutive statements) of all Hrana streams in one worker,
+    and numbers their writes so that a retry cannot apply one twice."""
 
     def __init__(self, config: WorkerConfig, executor: Executor, scheduler: Scheduler) -> None:
         self.config = config
@@ -45,12 +47,13 @@ class Runs:
         self._serials = itertools.count(1)
         self._slots = itertools.count()
         self._free: list[int] = []
-        """Slots without a write in flight. A database stores one outcome for each slot, so the
-        lowest is used first."""
+        """A heap of the slot numbers that no write in flight is using. A slot is a reusable
+        idempotency key. A database stores one outcome for each slot, so the lowest number is used
+        first, which keeps the stored outcomes few."""
 
     async def execute(self, call: Call, request: Request, *, commits: bool) -> Outcome:
-        """Execute a run. ``commits`` says whether the run may commit something. Raises
-        :class:`ApiError`."""
+        """Execute the statements of ``request``, and return their outcome. ``commits`` says whether
+        they may commit a write. Raises :class:`ApiError`."""
         step = request.step
         slot = None
         call = replace(call, writes=commits, once=step is None, doubt=Doubt())
@@ -73,8 +76,9 @@ class Runs:
                 heapq.heappush(self._free, slot)
 
     async def read_passively(self, call: Call, request: Request) -> Outcome:
-        """Wake the database only if it cannot be read otherwise, as when it has to be migrated
-        first. Raises :class:`ApiError`."""
+        """Run a read that neither wakes its database nor keeps it awake. The database is woken only
+        if it cannot be read otherwise, as when it has to be migrated first. Raises
+        :class:`ApiError`."""
         give_up_at = clock.monotonic() + PASSIVE_S
         while clock.monotonic() < give_up_at:
             try:

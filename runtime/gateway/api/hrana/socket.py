@@ -56,11 +56,12 @@ from runtime.gateway.edge.exchange import ClientRequest
 from runtime.gateway.edge.websocket import WebSocket
 
 REQUESTS: Final = 128
-"""With this many requests of a socket in flight, no more are read."""
+"""When a WebSocket has this many requests in flight, the gateway stops reading from it until one of
+them ends."""
 STREAMS: Final = 1_024
 _VERSIONS: Final = {b"hrana3": 3, b"hrana2": 2, b"hrana1": 1}
 _ANONYMOUS_BYTES: Final = 16 << 10
-_FETCHED: Final = 2_000
+_MAX_FETCH_ENTRIES: Final = 2_000
 """The most entries of a cursor in one response."""
 
 Serve = Callable[
@@ -117,20 +118,24 @@ _Work = Callable[[], Awaitable[bytes]]
 
 
 @define(eq=False)
-class _Open:
-    """A stream of a socket."""
+class _SocketStream:
+    """An open Hrana stream of a WebSocket, with its cursor, and the lock that keeps its requests in
+    order."""
 
     stream: Stream
     order: asyncio.Lock = field(factory=asyncio.Lock)
     cursor: int | None = None
     entries: Iterator[bytes] = field(factory=lambda: iter(()))
     held: int = 0
-    """The size of its cursor's results, in bytes."""
+    """The bytes of results that the stream's cursor holds, which count towards its tenant's share
+    of memory."""
     closing: asyncio.Future[bool] | None = None
-    """:attr:`Stream.closing` for its newest request."""
+    """Resolves to whether the stream's newest request is followed by a ``close_stream``. It becomes
+    that request's :attr:`Stream.closing`."""
 
     def followed(self, *, by_close: bool) -> None:
-        """The stream's next message has arrived."""
+        """Note that the stream's next message has arrived, and resolve ``closing`` with whether
+        that message is a ``close_stream``."""
         if self.closing is not None:
             self.closing.set_result(by_close)
             self.closing = None
@@ -163,9 +168,10 @@ class Sockets:
 
 
 class Socket:
-    """The streams of one connection. ``database`` is the database's name, or the error if the
-    handshake has named none. That error is sent as the response to the hello, where clients show it
-    better. ``headers`` are the headers of the handshake that apply to every request."""
+    """Serves the Hrana streams of one WebSocket. ``database`` is the database name from the
+    handshake, which may be empty, or the error if the handshake has named conflicting ones. That
+    error is sent as the response to the hello, where clients show it better. ``headers`` are the
+    headers of the handshake that apply to every request."""
 
     def __init__(
         self, shared: Sockets, database: str | ApiError, version: int, headers: ByName
@@ -173,7 +179,8 @@ class Socket:
         self._headers = headers
         self.subprotocol = f"hrana{version}"
         self.application = self.database = ""
-        """The client's tenant, which is empty until the client is authenticated."""
+        """The client's application and database. Both are empty until the client is
+        authenticated."""
         self._shared = shared
         self._database = database
         self._version = version
@@ -181,14 +188,15 @@ class Socket:
         self._limit = shared.runs.config.body_bytes
         self._token = ""
         self._first: Caller | None = None
-        """The caller of the first hello."""
+        """The caller that the socket's first ``hello`` message has authenticated."""
         self._hello: asyncio.Task[None] | None = None
         self._texts = Texts({})
-        self._streams: dict[int, _Open] = {}
-        self._cursors: dict[int, _Open] = {}
+        self._streams: dict[int, _SocketStream] = {}
+        self._cursors: dict[int, _SocketStream] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._arriving = 0
-        """Bytes of the next message that count towards its tenant's share of memory."""
+        """The bytes of a partly received message that are charged to the tenant's share of
+        memory."""
         self._running: set[Ticket] = set()
         self._ended = False
 
@@ -213,7 +221,8 @@ class Socket:
         self._socket = socket
 
     def receiving(self, size: int) -> None:
-        """The next message has this many bytes so far. Raises :class:`ApiError` if too many."""
+        """Account for a message of which ``size`` bytes have arrived so far. Raises
+        :class:`ApiError` if that exceeds the size limit, or the tenant's share of memory."""
         limit = self._limit if self.application else _ANONYMOUS_BYTES
         if size > limit:
             raise ApiError("too-large", f"a message may have {limit} bytes", limit="body")
@@ -225,14 +234,14 @@ class Socket:
         self._bodies.release(self._tenant, self._arriving)
         self._arriving = 0
         try:
-            given = decode(_MESSAGE, message)
-            if isinstance(given, _Hello):
+            decoded = decode(_MESSAGE, message)
+            if isinstance(decoded, _Hello):
                 # Nothing more is read until the client is known.
-                self._hello = self._start(self._greet(given.jwt or "", self._hello))
+                self._hello = self._start(self._greet(decoded.jwt or "", self._hello))
             elif self._hello is None:
                 raise violation("the first message has to be hello")
             else:
-                self._request(given, message)
+                self._request(decoded, message)
         except ApiError as problem:
             self._end(CloseReason.PROTOCOL_ERROR, problem.detail)
 
@@ -253,7 +262,7 @@ class Socket:
         self._streams = {}
         self._cursors = {}
 
-    async def _close_later(self, opened: _Open) -> None:
+    async def _close_later(self, opened: _SocketStream) -> None:
         async with opened.order:
             await self._close_cursor(opened)
             await opened.stream.close()
@@ -304,12 +313,13 @@ class Socket:
             self._token = token
             await self._socket.send(b'{"type":"hello_ok"}')
 
-    # Requests. What they refer to is looked up at once, since the client may reuse an id.
+    # The following methods handle requests. The stream, cursor or SQL text that a request refers to
+    # is looked up when the request arrives, because the client may reuse its id afterwards.
 
-    def _request(self, given: _Request, message: bytes) -> None:
-        request = given.request
+    def _request(self, envelope: _Request, message: bytes) -> None:
+        request = envelope.request
         size = len(message)
-        opened: _Open | None = None
+        opened: _SocketStream | None = None
         work: _Work | Error | None = None
         if isinstance(request, messages.StoreSql | messages.CloseSql):
             try:
@@ -320,12 +330,12 @@ class Socket:
             if request.stream_id in self._streams or len(self._streams) >= STREAMS:
                 raise violation(f"this stream is open already, or {STREAMS} others are")
             stream = Stream(self._shared.runs, str(self._database), self._version, Saved())
-            self._streams[request.stream_id] = _Open(stream)
+            self._streams[request.stream_id] = _SocketStream(stream)
         elif isinstance(request, _FetchCursor | _CloseCursor):
             if (opened := self._cursors.get(request.cursor_id)) is None:
                 raise violation(f"the cursor {request.cursor_id} is not open")
             if isinstance(request, _FetchCursor):
-                work = partial(self._fetch, opened, min(request.max_count, _FETCHED))
+                work = partial(self._fetch, opened, min(request.max_count, _MAX_FETCH_ENTRIES))
             else:
                 del self._cursors[request.cursor_id]
                 opened.cursor = None
@@ -358,15 +368,16 @@ class Socket:
             answer = partial(self._answer, opened.stream, request, opened.closing)
             work = partial(self._execute, opened, message, answer)
         # A small message is never rejected, because it may be a COMMIT.
-        holder, size = self._tenant, size if size > SMALL else 0
+        holder = self._tenant
+        size = size if size > SMALL else 0
         self._bodies.take(holder, size)
-        task = self._start(self._respond(given, opened, work, self._hello))
+        task = self._start(self._respond(envelope, opened, work, self._hello))
         task.add_done_callback(lambda _: self._bodies.release(holder, size))
 
     async def _respond(
         self,
-        given: _Request,
-        opened: _Open | None,
+        envelope: _Request,
+        opened: _SocketStream | None,
         work: _Work | Error | None,
         hello: asyncio.Task[None] | None,
     ) -> None:
@@ -381,7 +392,7 @@ class Socket:
             try:
                 if isinstance(work, Error):
                     raise work
-                kind = str(given.request.__struct_config__.tag).encode()
+                kind = str(envelope.request.__struct_config__.tag).encode()
                 response = b'{"type":"%b"}' % kind if work is None else await work()
                 members = b'"type":"response_ok","response":%b' % response
             except Error as error:
@@ -390,13 +401,14 @@ class Socket:
                 error = messages.error_of(problem).json()
                 members = b'"type":"response_error","error":%b' % error
                 fatal = problem.detail
-            await self._socket.send(b'{"request_id":%d,%b}' % (given.request_id, members))
+            await self._socket.send(b'{"request_id":%d,%b}' % (envelope.request_id, members))
             if fatal:
                 self._end(CloseReason.POLICY_VIOLATION, fatal)
 
-    async def _execute(self, opened: _Open, message: bytes, work: _Work) -> bytes:
-        """Do the work of a stream as a request to the gateway. Raises :class:`Error`, and
-        :class:`ApiError` if the socket has to end."""
+    async def _execute(self, opened: _SocketStream, message: bytes, work: _Work) -> bytes:
+        """Run ``work`` through the same authentication, limits and logging as an HTTP request, and
+        return its response. Raises :class:`Error` if only the request fails, and :class:`ApiError`
+        if the socket has to be closed."""
         shared = self._shared
         answers = list[bytes | Error | ApiError]()
 
@@ -415,9 +427,9 @@ class Socket:
                 answers.append(error)
 
         async def send_error(_request: ClientRequest, problem: ApiError) -> None:
-            passing = problem.type in ("rate-limited", "busy")
+            is_temporary = problem.type in ("rate-limited", "busy")
             error = messages.error_of(problem)
-            answers.append(error if passing else problem)
+            answers.append(error if is_temporary else problem)
             # If the request was to open a cursor, a fetch from that cursor gets the error.
             opened.entries = iter([error_entry(error)])
 
@@ -440,7 +452,7 @@ class Socket:
         stream.closing = closing
         return await stream.answer(request)
 
-    async def _open_cursor(self, opened: _Open, batch: messages.Batch) -> bytes:
+    async def _open_cursor(self, opened: _SocketStream, batch: messages.Batch) -> bytes:
         entries = await cursor_entries(opened.stream, batch)
         try:
             self._bodies.take(self._tenant, opened.stream.result_bytes)
@@ -452,7 +464,7 @@ class Socket:
         opened.held = opened.stream.result_bytes
         return b'{"type":"open_cursor"}'
 
-    async def _fetch(self, opened: _Open, count: int) -> bytes:
+    async def _fetch(self, opened: _SocketStream, count: int) -> bytes:
         try:
             await self._shared.callers.who(self._token)
         except ApiError as problem:
@@ -462,7 +474,7 @@ class Socket:
         done = b"true" if len(entries) < count else b"false"
         return b'{"type":"fetch_cursor","entries":[%b],"done":%b}' % (b",".join(entries), done)
 
-    async def _close_cursor(self, opened: _Open) -> bytes:
+    async def _close_cursor(self, opened: _SocketStream) -> bytes:
         self._bodies.release(self._tenant, opened.held)
         opened.entries = iter(())
         opened.held = 0

@@ -46,26 +46,29 @@ from runtime.gateway.routing.sessions import GONE
 
 TEXTS: Final = 150
 TEXT_CHARACTERS: Final = 5_000
-"""The most stored SQL texts, and the length of each. libSQL's server has the same limit, so clients
-store no longer ones. It bounds the work that the few bytes of a reference can cause."""
+"""A client may store at most :data:`TEXTS` SQL texts, each of at most :data:`TEXT_CHARACTERS`
+characters. libSQL's server has the same limit, so clients store no longer ones. The limit bounds
+the work that a short reference to a stored text can cause."""
 _CLOSE_S: Final = 2.0
 """How long closing a stream waits for its session. A session that cannot be reached ends by its own
 timeout."""
 _NEXT_MESSAGE_S: Final = 0.05
-"""How long a pragma on a socket waits for a ``close_stream`` that was sent together with it."""
+"""On a WebSocket, how long a request with a pragma waits for the client's next message, to learn
+whether that is a ``close_stream`` which was sent together with it."""
 _FORM: Final = Form(rows=True, hrana=True)
 _NO_COLUMNS: Final = b'"cols":[]'
 _DONE: Final = Result(_NO_COLUMNS + b',"affected_row_count":0,"last_insert_rowid":null', b"")
-_ONE: Final = Result(
+_SELECT_1_RESULT: Final = Result(
     b'"cols":[{"name":"1","decltype":null}],"affected_row_count":0,"last_insert_rowid":null',
     b'"rows":[[{"type":"integer","value":"1"}]]',
 )
-_ONE_DESCRIBED: Final = Result(
+_SELECT_1_DESCRIPTION: Final = Result(
     b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]', b""
 )
-_OF_STATEMENT: Final = (*SQL, *ROWS, "too-large", FORBIDDEN)
-"""Problems that concern only their statement. After any other one, the rest of the client's message
-fails too: it was written for a database that works, and BEGIN may be what has failed."""
+_STATEMENT_ERRORS: Final = (*SQL, *ROWS, "too-large", FORBIDDEN)
+"""The error types that fail only their own statement. After any other error, the remaining
+statements of the client's message fail too, because they may depend on the failed one. If BEGIN has
+failed, for example, they would commit one by one."""
 _PUSH: Final = (
     "SELECT pull_gen, change_id FROM turso_sync_last_change_id",
     "CREATE TABLE IF NOT EXISTS turso_sync_last_change_id",
@@ -78,13 +81,16 @@ _NO_PUSH: Final = (
 )
 
 Answer = Result | Error | None
-"""The result or error of a step, or None if its condition was false."""
+"""The result or the error of a batch step, or None if the step was skipped because its condition
+was false."""
 _Split = dict[str, tuple[tuple[str, str], ...]]
-"""The statements of the texts of one batch, so that a stored text is split and kept only once."""
+"""Maps each SQL text of one batch to its statements, as pairs of SQL and verb. A stored text that
+many steps refer to is thus split, and kept in memory, only once."""
 
 
 class Step(Struct):
-    """A step of a batch. ``statement`` is an error if it cannot even be sent."""
+    """A step of a Hrana batch. ``statement`` is an :class:`Error` if the step is invalid, so that
+    it fails without reaching the database."""
 
     statement: Statement | Error
     condition: Condition | None = None
@@ -94,13 +100,14 @@ class Step(Struct):
 
 
 class Saved(Struct, array_like=True):
-    """All that a stream remembers between two messages."""
+    """The state that a Hrana stream keeps between two messages of its client."""
 
     state: State = State()
     session: str | None = None
-    """The token of its session on the leader, while it has one."""
+    """The token of the stream's session on the database's leader, or None if the stream has no
+    session."""
     number: int = 0
-    """The number of the last run in the session."""
+    """The sequence number of the last request that the stream has sent in its session."""
     in_transaction: bool = False
     read_only: bool = False
     lost: str = ""
@@ -133,8 +140,9 @@ class Texts:
         return b'{"type":"store_sql"}'
 
     def resolve(self, request: messages.StreamRequest, limit: int) -> int:
-        """Check a request, and put the stored texts into it. Returns the length of all its texts,
-        which may be ``limit`` at most. Raises :class:`ApiError`."""
+        """Validate a request, and replace each ``sql_id`` in it with the stored SQL text. Returns
+        the total number of characters in its SQL texts. Raises :class:`ApiError` if the request is
+        invalid, or that total exceeds ``limit``."""
         statements: list[messages.Sql] = []
         if isinstance(request, messages.Execute):
             statements = [request.stmt]
@@ -155,7 +163,9 @@ class Texts:
             length += len(statement.sql)
         if length > limit:
             raise ApiError(
-                "too-large", "its SQL texts are too long: send fewer at a time", limit="body"
+                "too-large",
+                "the request's SQL texts are too long: send fewer at a time",
+                limit="body",
             )
         return length
 
@@ -173,25 +183,29 @@ class Stream:
         self._version = version
         self.closing: bool | asyncio.Future[bool] = False
         """Whether the client closes the stream after the request that is being answered. On a
-        socket, only its next message shows that."""
+        WebSocket this is a future, because only the client's next message shows that."""
         self.may_have_committed = False
-        """Whether the last message has sent a statement that commits."""
+        """Whether a statement that may commit was sent to the database for the client's latest
+        message."""
 
     def receive(self, call: Call) -> None:
+        """Prepare for the client's next message, whose call is ``call``, and reset the limits that
+        apply to one message."""
         self._call = replace(call, extendable=True)
         self.may_have_committed = False
-        self._broken: Error | None = None
-        """The error with which the rest of this message fails, if any."""
+        self._message_error: Error | None = None
+        """The error with which all remaining statements of the client's current message fail, or
+        None."""
         self._statements_left = PER_TEXT * self._config.statements
         self.result_bytes = 0
         """The size of the results for this message so far, in bytes."""
 
     async def answer(self, request: messages.StreamRequest) -> bytes:
-        """The response to a request, as JSON. Raises :class:`Error`, and :class:`ApiError` if the
-        client has broken the protocol."""
+        """Run one request, and return its response as JSON. Raises :class:`Error` if the request
+        fails, and :class:`ApiError` if the client has violated the protocol."""
         match request:
             case messages.Execute():
-                result = _json(await self._one(request.stmt))
+                result = _json(await self._run_one(request.stmt))
                 return b'{"type":"execute","result":%b}' % result
             case messages.Batch():
                 return b'{"type":"batch","result":%b}' % batch_result(await self.batch(request))
@@ -199,7 +213,7 @@ class Stream:
                 await self._script(request.sql or "")
                 return b'{"type":"sequence"}'
             case messages.Describe():
-                described = await self._one(messages.Stmt(sql=request.sql), describe=True)
+                described = await self._run_one(messages.Stmt(sql=request.sql), describe=True)
                 return b'{"type":"describe","result":%b}' % described.json()
             case messages.GetAutocommit():
                 answer = b"false" if self.saved.in_transaction else b"true"
@@ -215,18 +229,18 @@ class Stream:
         self._count(len(requested))
         steps: list[Step] = []
         split: _Split = {}
-        for n, given in enumerate(requested):
+        for n, batch_step in enumerate(requested):
             await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
-            steps.append(await self._step(given.stmt, split))
-            steps[n].condition = given.condition
+            steps.append(await self._step(batch_step.stmt, split))
+            steps[n].condition = batch_step.condition
         return await self._steps(steps)
 
     async def close(self) -> None:
-        """Roll back what is open."""
+        """End the stream's session, if it has one, which rolls back its open transaction."""
         saved, self.saved = self.saved, Saved(self.saved.state, has_written=self.saved.has_written)
         if saved.session is not None:
-            # Use the read scope, so that a lost session is not fenced. Fencing it would need a
-            # write.
+            # Use the read scope, so that the gateway does not try to fence a session that it cannot
+            # reach. Fencing would need a write.
             caller = replace(self._call.caller.unchecked(), scope="read", charge=None)
             call = replace(self._call, caller=caller).with_timeout(_CLOSE_S, clock.monotonic())
             step = SessionStep(saved.session, saved.number + 1, close=True)
@@ -241,9 +255,11 @@ class Stream:
         if self._statements_left < 0:
             limit = PER_TEXT * self._config.statements
             detail = f"a message may have {limit} statements: send fewer at a time"
-            self._broken = messages.error_of(ApiError("too-large", detail, limit="statements"))
+            self._message_error = messages.error_of(
+                ApiError("too-large", detail, limit="statements")
+            )
             self._call.ticket.report("too-large")
-            raise self._broken
+            raise self._message_error
 
     async def _statements_of(self, text: str, limit: int) -> tuple[tuple[str, str], ...]:
         """Split a text as :func:`lexer.split` does. If the text is large, let other requests run
@@ -272,7 +288,8 @@ class Stream:
 
     def _checked(self, sql: str, verb: str, stmt: messages.Stmt, describe: bool = False) -> Step:
         read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
-        # Clients begin every transaction for writing, so a key's scope is judged by its statements.
+        # libSQL's clients begin every transaction as a write transaction, even if it only reads. So
+        # a read-only key gets a plain BEGIN, and only its actual writes are rejected.
         if read_only or (verb == "begin immediate" and not self._call.caller.may("write")):
             sql = "BEGIN"
             verb = "begin"
@@ -281,7 +298,7 @@ class Stream:
         args, named = messages.arguments(stmt)
         return Step(Statement(sql, verb, args, 0, named), read_only=read_only)
 
-    async def _one(self, stmt: messages.Stmt, *, describe: bool = False) -> Result:
+    async def _run_one(self, stmt: messages.Stmt, *, describe: bool = False) -> Result:
         self._count(1)
         (answer,) = await self._steps([await self._step(stmt, {}, describe=describe)])
         if isinstance(answer, Error):
@@ -293,10 +310,10 @@ class Stream:
         parts = await self._statements_of(text, max(0, self._statements_left))
         self._count(len(parts))
         steps = list[Step]()
-        nothing = messages.Stmt()
+        no_arguments = messages.Stmt()
         for sql, verb in parts:
             try:
-                step = self._checked(sql, verb, nothing)
+                step = self._checked(sql, verb, no_arguments)
             except Error as error:
                 step = Step(error)
             if verb != lexer.EMPTY:
@@ -311,8 +328,8 @@ class Stream:
     async def _steps(self, steps: list[Step]) -> list[Answer]:
         answers: list[Answer] = []
         until = len(steps)
-        """Steps from here on are sent one at a time. Otherwise each failure would send the rest of
-        a batch again."""
+        """Steps from this index on are sent one at a time. A failure lowers it to the failed step,
+        because each further failure would otherwise send the rest of the batch again."""
         while (n := len(answers)) < len(steps):
             if n:
                 await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
@@ -332,11 +349,13 @@ class Stream:
         ]
 
     async def _without_database(self, step: Step) -> Result | Error | None:
-        """Return the answer to a step if the stream knows it without the database, or else None."""
+        """Return the result or error of a step that need not be sent to the database, such as an
+        invalid statement, one in a lost transaction, or ``SELECT 1``. Returns None if the step has
+        to be sent."""
         saved = self.saved
         statement = step.statement
         if isinstance(statement, Error):
-            return self._broken or statement
+            return self._message_error or statement
         if saved.lost:
             cause = shortened(saved.lost)
             detail = f"the transaction was rolled back, and has to be begun again: {cause}"
@@ -345,19 +364,24 @@ class Stream:
             if statement.verb == "rollback":
                 return _DONE
             if statement.verb not in lexer.BEGINS:
-                return self._broken or Error(messages.TRANSACTION_CLOSED, detail)
-        elif self._broken is not None and saved.in_transaction and statement.verb in lexer.ENDS:
-            await self.close()  # some of its statements have not run, so it must not commit
-            return _DONE if statement.verb == "rollback" else self._broken
-        if self._broken is not None:
-            return self._broken
+                return self._message_error or Error(messages.TRANSACTION_CLOSED, detail)
+        elif (
+            self._message_error is not None
+            and saved.in_transaction
+            and statement.verb in lexer.ENDS
+        ):
+            # Some statements of the transaction have not run, so it must not commit.
+            await self.close()
+            return _DONE if statement.verb == "rollback" else self._message_error
+        if self._message_error is not None:
+            return self._message_error
         if saved.read_only and statement.verb in lexer.WRITES:
             return Error("SQLITE_READONLY", "SQLite error: attempt to write a readonly database")
-        # Connection pools ping with this, which must not keep a database awake.
+        # Connection pools ping with SELECT 1, which must not keep a database awake.
         pings = len(statement.sql) == 8 and statement.sql.upper() == "SELECT 1"
         if not pings or statement.args or statement.named or saved.session is not None:
             return None
-        return _ONE_DESCRIBED if statement.verb == lexer.DESCRIBE else _ONE
+        return _SELECT_1_DESCRIPTION if statement.verb == lexer.DESCRIBE else _SELECT_1_RESULT
 
     def _plan(self, steps: list[Step], answers: list[Answer], until: int) -> tuple[list[int], bool]:
         """Return the indexes of the next steps that would run if all of them succeeded, and whether
@@ -367,7 +391,7 @@ class Stream:
         is_open = self.saved.in_transaction
         read_only = self.saved.read_only
         run: list[int] = []
-        begin = 0  # where the open transaction begins in the run
+        begin = 0  # The index in `run` at which the open transaction begins.
         for n in range(first, until):
             step = steps[n]
             statement = steps[n].statement
@@ -378,7 +402,10 @@ class Stream:
                 break
             verb = statement.verb
             if not has_session and (verb == "create temp" or (verb == "savepoint" and not is_open)):
-                run, is_open = run or [n], is_open or not run
+                # This statement needs a session. If it comes first, it runs alone and opens one.
+                if not run:
+                    run = [n]
+                    is_open = True
                 break
             if verb in lexer.BEGINS and not is_open:
                 is_open = True
@@ -401,7 +428,8 @@ class Stream:
         return (run[:begin], False) if begin else (run, True)
 
     async def _run(self, steps: list[Step], answers: list[Answer], until: int) -> int | None:
-        """Execute the next run, and append its answers. Return the index of the step that has
+        """Send the next consecutive steps before the index ``until`` to the database as one
+        request, and append their results to ``answers``. Return the index of the step that has
         failed, or None."""
         saved = self.saved
         run, in_session = self._plan(steps, answers, until)
@@ -411,10 +439,10 @@ class Stream:
         has_pragma = "pragma" in map(verb_of, statements)
         ends_request = run[-1] == len(steps) - 1 and not in_session
         closes = has_pragma and ends_request and await self._is_closing()
-        ran = await self._send(statements, in_session, closes)
-        results, error, kind = self._read(ran)
+        outcome = await self._send(statements, in_session, closes)
+        results, error, problem_type = self._interpret(outcome)
         if error is not None:
-            self._call.ticket.report(kind)
+            self._call.ticket.report(problem_type)
 
         began = None  # the step that has begun the open transaction, if it is in this run
         was_open = saved.in_transaction
@@ -429,10 +457,10 @@ class Stream:
                 was_open = False
                 saved.read_only = False
                 began = None
-        if isinstance(ran, Outcome):
-            saved.state = ran.state or saved.state
-            saved.session = ran.session
-            saved.in_transaction = ran.in_transaction
+        if isinstance(outcome, Outcome):
+            saved.state = outcome.state or saved.state
+            saved.session = outcome.session
+            saved.in_transaction = outcome.in_transaction
         saved.read_only = saved.read_only and saved.in_transaction
         if error is None:
             return None
@@ -441,26 +469,29 @@ class Stream:
         failed = run[at]
         answers[failed:] = [*[None] * (failed - len(answers)), error]
         if not in_session and began is not None:
-            ended = isinstance(ran, Outcome) and ran.left_no_transaction
+            ended = isinstance(outcome, Outcome) and outcome.left_no_transaction
             if not ended and await self._rolls_back(steps, answers):
                 saved.in_transaction = True
                 saved.lost = error.message
             else:
-                # The later steps depend on what this error does to the transaction, but that has
-                # ended with its request. None of it was committed, so run it again in a session.
+                # The later steps depend on whether this error leaves the transaction open. But the
+                # transaction ran without a session, so it has ended with its request. None of it
+                # was committed, so run it again in a session.
                 del answers[began:]
-        elif in_session and was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
+        elif (
+            in_session and was_open and (isinstance(outcome, ApiError) or not saved.in_transaction)
+        ):
             saved.in_transaction = True
             saved.lost = error.message
             # SQLite itself rolls back after some errors. Only clients of version 3 can notice that.
-            known = kind == "sql-error" and self._version >= 3
-            if known or statements[at].verb in lexer.ENDS:
-                await self._end_transaction(ran)
+            client_sees_rollback = problem_type == "sql-error" and self._version >= 3
+            if client_sees_rollback or statements[at].verb in lexer.ENDS:
+                await self._end_transaction(outcome)
             if statements[at].verb == "rollback" and error.code != messages.OUTCOME_UNKNOWN:
                 answers[failed] = _DONE
-                self._broken = None
+                self._message_error = None
         if error.code == messages.OUTCOME_UNKNOWN and len(run) > 1:
-            raise error  # it concerns more than one step
+            raise error  # The outcome of several steps is unknown, so fail the whole request.
         return failed
 
     async def _is_closing(self) -> bool:
@@ -469,14 +500,15 @@ class Stream:
         done, _ = await asyncio.wait([self.closing], timeout=_NEXT_MESSAGE_S)
         return bool(done) and self.closing.result()
 
-    async def _end_transaction(self, ran: Outcome | ApiError) -> None:
-        if isinstance(ran, ApiError):
-            await self.close()  # its session may still be there
+    async def _end_transaction(self, outcome: Outcome | ApiError) -> None:
+        if isinstance(outcome, ApiError):
+            await self.close()  # The stream's session may still exist on the leader.
         self.saved.in_transaction = False
         self.saved.lost = ""
 
     async def _rolls_back(self, steps: list[Step], answers: list[Answer]) -> bool:
-        """Whether the client next ends the open transaction by ROLLBACK, or closes its stream."""
+        """Return whether the next step of the batch that would run is a ROLLBACK. If no further
+        step would run, return whether the client closes its stream."""
         assumed = [*answers]
         for step in steps[len(answers) :]:
             if holds(step.condition, assumed, False):
@@ -501,10 +533,8 @@ class Stream:
         nonce = ""
         if in_session:
             # A replayed baton would repeat this number, but not the nonce.
-            saved.number, nonce = (
-                0 if saved.session is None else saved.number + 1,
-                secrets.token_hex(4),
-            )
+            saved.number = 0 if saved.session is None else saved.number + 1
+            nonce = secrets.token_hex(4)
             request.step = SessionStep(saved.session or "", saved.number, nonce)
         timeout_s = self._config.query_timeout_s
         if len(statements) == 1 and clock.monotonic() + timeout_s < call.deadline:
@@ -518,43 +548,49 @@ class Stream:
         try:
             commits = _commits(statements, saved.in_transaction, in_session)
             self.may_have_committed |= commits
-            ran = await self._runs.execute(call, request, commits=commits)
-            if ran.nonce == nonce:
-                return ran
+            outcome = await self._runs.execute(call, request, commits=commits)
+            if outcome.nonce == nonce:
+                return outcome
         except ApiError as problem:
             if problem.type != "bad-request":
                 return problem
-        raise violation("this baton was used before: send that of the last response")
+        raise violation("this baton was used before: send the one from the last response")
 
-    def _read(self, outcome: Outcome | ApiError) -> tuple[list[Result], Error | None, str]:
-        """Return the results of a run, its error, and the problem type of that error."""
+    def _interpret(self, outcome: Outcome | ApiError) -> tuple[list[Result], Error | None, str]:
+        """Convert the outcome of a run into its results, its Hrana error, and the problem type of
+        that error. If the error concerns more than its own statement, also make the rest of the
+        client's message fail."""
         if isinstance(outcome, ApiError):
-            self._broken = messages.error_of(evolve(outcome, detail=shortened(outcome.detail)))
-            return [], self._broken, outcome.type
+            self._message_error = messages.error_of(
+                evolve(outcome, detail=shortened(outcome.detail))
+            )
+            return [], self._message_error, outcome.type
         failure = outcome.error
-        # Without a state, the run was discarded as a whole.
+        # An outcome without a connection state means that the whole run was discarded, so none of
+        # its results count.
         results = [] if outcome.state is None else outcome.results
         for result in results:
             self.result_bytes += len(result.counts) + len(result.rows)
         self.result_bytes += len(failure.detail) if failure is not None else 0
         if outcome.repeated and not all(map(_is_whole, results)):
-            self._broken = Error(
+            self._message_error = Error(
                 messages.OUTCOME_UNKNOWN,
                 "the statements have run, but their rows were lost in a change of leader",
             )
-            return [], self._broken, GONE
+            return [], self._message_error, GONE
         if failure is None:
             return results, None, ""
         doubt = failure.type == "may-have-committed"
         problem = ApiError(failure.type, failure.detail, True) if doubt else error_of(failure)
         error = messages.error_of(problem)
-        if failure.type not in _OF_STATEMENT or outcome.state is None:
-            self._broken = Error(error.code, shortened(error.message), error.extended)
+        if failure.type not in _STATEMENT_ERRORS or outcome.state is None:
+            self._message_error = Error(error.code, shortened(error.message), error.extended)
         return results, error, failure.type
 
 
 def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bool:
-    """Whether a run may commit something."""
+    """Return whether running these statements may commit a write. ``is_open`` says whether a
+    transaction is open before them, and ``in_session`` whether they run in a session."""
     for statement in statements:
         if in_session and statement.verb in ("commit", "release"):
             return True
@@ -566,7 +602,8 @@ def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bo
 
 
 def _is_whole(result: Result) -> bool:
-    """Whether a stored result is complete. Large rows are not stored with an outcome."""
+    """Return whether a result that was stored for the retry of a write is complete. It is not if
+    its statement returns rows, and those were too large to be stored."""
     return bool(result.rows) or result.counts.startswith(_NO_COLUMNS)
 
 
@@ -600,7 +637,7 @@ async def cursor_entries(stream: Stream, request: messages.Batch) -> Iterator[by
 
 
 def error_entry(error: Error) -> bytes:
-    """The entry of a cursor whose batch has failed as a whole."""
+    """Return the JSON cursor entry which reports that the cursor's whole batch has failed."""
     return b'{"type":"error","error":%b}' % error.json()
 
 

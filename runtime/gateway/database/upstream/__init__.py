@@ -1,4 +1,5 @@
 """A worker's client for rqlited.
 
-``client`` sends requests, ``pool`` hands out connections, and ``connection`` is one of them.
+``client`` sends requests, ``pool`` hands out connections, and ``connection`` implements a single
+connection.
 """

@@ -6,7 +6,8 @@ first byte is written has sent nothing.
 
 aiohttp is not used: it does not report whether a request was sent, it costs more for each query
 than rqlited does, and importing it takes longer than the rest of a worker's start. Deadlines are
-checked in a periodic sweep, since a timer for each request would cost more than the rest of this.
+checked in a periodic sweep, since a timer for each request would cost more than all other work that
+this client does for the request.
 """
 
 from __future__ import annotations
@@ -32,28 +33,30 @@ from runtime.gateway.database.upstream.connection import (
 from runtime.gateway.database.upstream.pool import Pool
 
 CONNECT_S: Final = 5.0
-"""On the same machine a connection is made or refused at once. A longer wait means that the other
-side's queue is full, or that a leader on another machine is not reachable."""
+"""The timeout for connecting to rqlited. On the same machine a connection is made or refused at
+once, so a long wait means that rqlited's accept queue is full, or that a leader on another machine
+is not reachable."""
 SWEEP_S: Final = 0.1
 """Time between two checks of the deadlines, while requests are in flight."""
 OLD_LEADER_S: Final = 1.0
-"""How long the old leader may still respond after an election. If it is alive, it needs a moment to
-notice, and then fails its writes itself."""
+"""How long requests that are in flight during an election keep waiting for the old leader. If that
+leader is alive, it notices the election within this time, and fails its writes itself."""
 _STALLED: Final = "rqlited is stalled"
 
 
-def _request(pool: Pool, target: str | RaftTarget, body: bytes | None) -> bytes:
+def _encode_request(pool: Pool, target: str | RaftTarget, body: bytes | None) -> bytes:
     if isinstance(target, RaftTarget):
         assert body is not None
         return body + pool.common
     if body is None:
         return b"GET %b HTTP/1.1\r\n%b\r\n" % (target.encode("ascii"), pool.common)
-    about = b"Content-Type: application/json\r\nContent-Length: %d\r\n" % len(body)
-    return b"POST %b HTTP/1.1\r\n%b%b\r\n%b" % (target.encode("ascii"), pool.common, about, body)
+    headers = b"Content-Type: application/json\r\nContent-Length: %d\r\n" % len(body)
+    return b"POST %b HTTP/1.1\r\n%b%b\r\n%b" % (target.encode("ascii"), pool.common, headers, body)
 
 
 def _tls_context(raft: RaftPort) -> ssl.SSLContext:
-    """Return a context that presents a database's identity, and trusts no other. Raises OSError."""
+    """Return a TLS context for a database's Raft port. The context presents that database's
+    certificate, and trusts no other certificate. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(raft.identity)
     context.load_cert_chain(raft.identity)
@@ -61,20 +64,21 @@ def _tls_context(raft: RaftPort) -> ssl.SSLContext:
 
 
 class Upstream:
-    """Connection pools, one for each port of each rqlited.
+    """A worker's client for rqlited processes, with a connection pool for each of their ports.
 
     Args:
-        connections: The most to one port.
-        stalled: The URLs of servers that get no new requests.
+        connections: The maximum number of connections to one port.
+        stalled: The URLs of rqlited processes that are stalled. Requests to them are not sent.
     """
 
     def __init__(self, connections: int, *, stalled: Container[str] = ()) -> None:
         self._connections = connections
         self._stalled = stalled
         self._pools: dict[str, dict[RaftTarget | None, Pool]] = {}
-        """The pools by the URL of the local rqlited, and then by :attr:`Pool.raft`."""
+        """The connection pools. The outer key is the URL of the local rqlited. The inner key is the
+        Raft port to which the pool connects, or None for the HTTP port."""
         self._loop = asyncio.get_running_loop()
-        self._sent: set[Connection] = set()
+        self._in_flight: set[Connection] = set()
         """Connections with a request in flight."""
         self._sweep_timer: asyncio.TimerHandle | None = None
 
@@ -93,78 +97,83 @@ class Upstream:
         Args:
             url: ``http://[user:password@]host:port``, which names the local rqlited for any target.
             until: The deadline, in loop time. A timeout or cancellation closes the connection.
-            done: Keep the connection open instead, and call this when the server has finished,
-                or will never get the request.
+            done: If this is given, a timeout or cancellation leaves the connection open. It is
+                called when the server has finished the request, or will never get it.
 
         Raises:
             NotSent: Nothing has reached the server.
             Broken, TooLarge, TimeoutError: The request may have run.
         """
         raft = target if isinstance(target, RaftTarget) else None
-        pool = self._pools.get(url, {}).get(raft) or self._pool(url, raft)
+        pool = self._pools.get(url, {}).get(raft) or self._create_pool(url, raft)
         # Make the request before taking a connection, so that a failure here leaves none taken.
-        request = _request(pool, target, body)
+        request = _encode_request(pool, target, body)
         try:
-            connection = await self._taken(pool, until)
+            connection = await self._take_connection(pool, until)
         except BaseException:
             if done is not None:
                 done()
             raise
         connection.kept = done is not None
 
-        def over() -> None:
-            self._sent.discard(connection)
+        def on_finished() -> None:
+            self._in_flight.discard(connection)
             self._give_back(pool, connection)
             if done is not None:
                 done()
 
-        connection.done = over
+        connection.done = on_finished
         connection.until = math.inf if until is None else until
-        self._sent.add(connection)
+        self._in_flight.add(connection)
         if until is not None and self._sweep_timer is None:
             self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
-        answer = connection.send(request, max_bytes)
+        response = connection.send(request, max_bytes)
         try:
-            return await answer
+            return await response
         except asyncio.CancelledError:
-            if connection.answer is answer:  # It may have moved on to a later request.
+            if connection.answer is response:  # The connection may carry a later request by now.
                 connection.late()
             raise
 
     def _sweep(self) -> None:
-        """End the requests that are too late."""
+        """Time out the requests whose deadlines have passed, and schedule the next check."""
         now = self._loop.time()
-        for connection in [sent for sent in self._sent if sent.until <= now]:
+        for connection in [busy for busy in self._in_flight if busy.until <= now]:
             connection.late()
-        self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
+        self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._in_flight else None
 
     def leader_changed(self, url: str) -> None:
-        """The database at ``url`` has a new leader. Requests in flight may have gone to the old
-        one, and raise :class:`Broken` unless it responds soon."""
+        """Handle a change of leader of the database at ``url``. Requests in flight may have gone to
+        the old leader, so they raise :class:`Broken` unless their responses come within
+        :data:`OLD_LEADER_S`."""
         waiting = [
-            (connection, connection.answer) for connection in self._sent if connection.url == url
+            (connection, connection.answer)
+            for connection in self._in_flight
+            if connection.url == url
         ]
         if waiting:
             self._loop.call_later(OLD_LEADER_S, _detach, waiting)
 
     def unanswered(self, seconds: float) -> set[str]:
-        """The URLs of servers that have left a request without a response for this long."""
+        """Return the URLs of the rqlited processes at which some request has waited at least
+        ``seconds`` for its response."""
         before = self._loop.time() - seconds
-        return {connection.url for connection in self._sent if connection.sent_at <= before}
+        return {connection.url for connection in self._in_flight if connection.sent_at <= before}
 
     def abandon(self, url: str) -> None:
-        """The server at ``url`` is stalled. Its requests raise :class:`Broken`, and those that
-        wait for a connection raise :class:`NotSent`."""
+        """Stop waiting for the stalled rqlited at ``url``. Requests that were sent to it raise
+        :class:`Broken`, and requests that still wait for a connection raise :class:`NotSent`."""
         pools = self._pools.get(url, {})
         self.retire(url)
         for pool in pools.values():
             pool.fail_waiters(NotSent(_STALLED))
-        for connection in tuple(self._sent):
+        for connection in tuple(self._in_flight):
             if connection.url == url:
                 connection.detach(_STALLED)
 
     def _give_back(self, pool: Pool, connection: Connection) -> None:
-        """Return a connection: the other side has finished with the request on it."""
+        """Release the slot of a connection whose request is over. The connection is kept for reuse
+        if it still works and its pool is still in use, and is closed otherwise."""
         pool.leave()
         if connection.reusable and self._pools.get(pool.url, {}).get(pool.raft) is pool:
             pool.idle.append(connection)
@@ -178,7 +187,7 @@ class Upstream:
             for connection in pool.idle:
                 connection.abort()
 
-    def _pool(self, url: str, raft: RaftTarget | None) -> Pool:
+    def _create_pool(self, url: str, raft: RaftTarget | None) -> Pool:
         credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
         if raft is None:
             common = b"Host: %b\r\n" % address.encode()
@@ -193,10 +202,10 @@ class Upstream:
         self._pools.setdefault(url, {})[raft] = pool
         return pool
 
-    async def _taken(self, pool: Pool, until: float | None) -> Connection:
-        """Wait for a slot, and take a connection, which must be given back.
-
-        Raises :class:`NotSent`."""
+    async def _take_connection(self, pool: Pool, until: float | None) -> Connection:
+        """Wait until the pool has a free slot, and return an idle or new connection. The caller
+        must pass it to :meth:`_give_back`. Raises :class:`NotSent`, also at the loop time
+        ``until``."""
         if pool.url in self._stalled:
             raise NotSent(_STALLED)
         if (connection := pool.take_idle()) is not None:
@@ -205,7 +214,7 @@ class Upstream:
             async with asyncio.timeout_at(until):
                 await pool.acquire()
                 try:
-                    connection = pool.last_idle() or await self._made(pool)
+                    connection = pool.last_idle() or await self._open_connection(pool)
                 except BaseException as error:
                     # The other waiting callers would fail to connect in the same way.
                     if isinstance(error, NotSent):
@@ -219,7 +228,7 @@ class Upstream:
             raise NotSent(_STALLED)
         return connection
 
-    async def _made(self, pool: Pool) -> Connection:
+    async def _open_connection(self, pool: Pool) -> Connection:
         try:
             async with asyncio.timeout(CONNECT_S):
                 _, connection = await self._connect(pool)
@@ -247,7 +256,9 @@ class Upstream:
 
 
 def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
+    """Fail those of the ``waiting`` requests that are still in flight, because their leader was
+    replaced."""
     for connection, answer in waiting:
         # Detach only if the connection has not moved on to a later request.
         if connection.answer is answer:
-            connection.detach("the database has a new leader, and the one before does not answer")
+            connection.detach("the database has a new leader, and the old one does not respond")

@@ -3,7 +3,7 @@
 - After :class:`NotSent` a request can be sent again. After :class:`Broken` a write may have
   committed.
 - A connection is in use until the server has finished its request, even if no caller waits any
-  more. The connection reports this itself, without a task (P30).
+  more. The connection reports the end of the request by a callback, so that needs no task (P30).
 - It buffers no more of a response than the caller allows.
 """
 
@@ -22,12 +22,14 @@ from runtime.common.channel.frames import RaftPort
 from runtime.common.sql.messages import STAGE_BYTES
 
 _FORWARDING: Final = b"\x02"
-"""rqlite's header byte for its cluster service."""
+"""The first byte of a connection to rqlited's Raft port. It selects the cluster service, to which
+followers forward writes."""
 _LENGTH: Final = 8
-"""The size of the length before each message of that service, in bytes."""
+"""The size in bytes of the length prefix of each message on a Raft port."""
 _KEPT_BYTES: Final = 2 * STAGE_BYTES
-"""A TLS connection is closed after a longer request, because its buffer never shrinks. The stages
-of a large transaction are shorter, or each of them would need a handshake."""
+"""A connection to a Raft port is closed after a request of more bytes than this, because its TLS
+buffer never shrinks. The limit is above the size of one stage (a part of a large transaction), so
+that not every stage needs a new handshake."""
 
 
 class NotSent(Exception):
@@ -35,7 +37,8 @@ class NotSent(Exception):
 
 
 class Broken(Exception):
-    """Some bytes of the request were written, but no complete response has come or may come."""
+    """The request was sent at least in part, but no complete response has come. So the request may
+    or may not have run."""
 
 
 class TooLarge(Exception):
@@ -43,15 +46,16 @@ class TooLarge(Exception):
 
 
 class RaftTarget(Struct, frozen=True):
-    """Where a batch goes: to the Raft port of the local rqlited, or to ``leader`` if that is given.
-    The latter is the Raft address of another member, as ``host:port``."""
+    """The Raft port to which a batch of writes is sent. That is ``local``, the port of the local
+    rqlited, unless ``leader`` has the Raft address of another member, as ``host:port``."""
 
     local: RaftPort
     leader: str = ""
 
 
 class Response(Struct, frozen=True):
-    """A complete response. One from a Raft port has only a body, and the status 200."""
+    """A complete response of rqlited. A Raft port does not speak HTTP, so its responses have only a
+    body, and are given the status 200."""
 
     status: int
     body: bytes
@@ -62,8 +66,8 @@ class Response(Struct, frozen=True):
     def served_by(self) -> bytes:
         """The Raft address of the member to which rqlited has passed the request on. It is empty if
         rqlited has responded itself."""
-        found = _SERVED_BY.search(self.head.partition(b"\r\n\r\n")[0])
-        return found[1] if found else b""
+        match = _SERVED_BY.search(self.head.partition(b"\r\n\r\n")[0])
+        return match[1] if match else b""
 
 
 _SERVED_BY: Final = re.compile(rb"\r\nx-rqlite-served-by:[ \t]*([^\r]*)", re.IGNORECASE)
@@ -75,26 +79,27 @@ class Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.url = ""
-        """The URL of the local rqlited for which it was made."""
+        """The URL of the local rqlited of the database that this connection serves."""
         self.sent_at = 0.0
         """The loop time at which the current request was sent."""
         self.done: Callable[[], None] | None = None
-        """Called when the other side has finished with the present request, before its future gets
-        the result."""
+        """A callback that runs when rqlited has finished the current request or the connection has
+        ended, before ``answer`` gets its result."""
         self.until = math.inf
-        """Loop time after which no caller waits for the response."""
+        """The deadline of the current request, in loop time."""
         self.kept = False
-        """Whether the connection stays open after ``until``, to wait for the response."""
+        """Whether the connection stays open after its caller has stopped waiting, in order to learn
+        when rqlited finishes the request."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
         self.max_bytes = 0
         self._loop = asyncio.get_running_loop()
-        self._keep = True
+        self._keep_alive = True
 
     @property
     def reusable(self) -> bool:
         is_open = self.transport is not None and not self.transport.is_closing()
-        return self._keep and self.answer is None and is_open
+        return self._keep_alive and self.answer is None and is_open
 
     def send(self, request: bytes, max_bytes: int) -> asyncio.Future[Response]:
         assert self.transport is not None
@@ -106,8 +111,8 @@ class Connection(asyncio.Protocol):
         return answer
 
     def late(self) -> None:
-        """The deadline is over: give the caller a TimeoutError, and close the connection unless it
-        is kept."""
+        """Time out the current request. Its caller gets a TimeoutError, and the connection is
+        closed unless :attr:`kept` is set."""
         self.until = math.inf
         if self.answer is not None and not self.answer.done():
             self.answer.set_exception(TimeoutError())
@@ -115,7 +120,8 @@ class Connection(asyncio.Protocol):
             self.abort()
 
     def detach(self, because: str) -> None:
-        """Fail the caller with :class:`Broken`, but keep waiting for the response."""
+        """Make the caller of the current request raise :class:`Broken` with the message
+        ``because``. The connection stays open until rqlited responds."""
         if self.answer is not None and not self.answer.done():
             self.until = math.inf
             self.kept = True
@@ -123,23 +129,22 @@ class Connection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close the connection, and discard whatever is still in flight."""
-        self._keep = False
+        self._keep_alive = False
         if self.transport is not None:
             self.transport.abort()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.transport = cast(
-            asyncio.Transport, transport
-        )  # uvloop's class does not inherit from it
+        # uvloop's transports do not inherit from asyncio.Transport.
+        self.transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
-        if self.answer is None:  # data without a request is an error
+        if self.answer is None:  # Data that arrives without a request is a protocol error.
             self.abort()
         else:
             self._parse(data)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._keep = False
+        self._keep_alive = False
         self._fail(Broken(str(exc) if exc else "rqlited closed the connection"))
 
     def _parse(self, data: bytes) -> None:
@@ -174,10 +179,10 @@ class HttpConnection(Connection):
         self._parts: list[bytes] = []
         self._size = 0
         self._head = b""
-        self._headed = False  # all headers of the present response have come
+        self._headers_complete = False
 
     def _parse(self, data: bytes) -> None:
-        if not self._headed:
+        if not self._headers_complete:
             self._head += data
         try:
             self._parser.feed_data(data)
@@ -187,7 +192,7 @@ class HttpConnection(Connection):
     # Called by the parser.
 
     def on_headers_complete(self) -> None:
-        self._headed = True
+        self._headers_complete = True
 
     def on_body(self, data: bytes) -> None:
         # The request has failed already, so the rest of its body is discarded.
@@ -200,22 +205,23 @@ class HttpConnection(Connection):
             self._parts.append(data)
 
     def on_message_complete(self) -> None:
-        self._keep = self._keep and self._parser.should_keep_alive()
+        self._keep_alive = self._keep_alive and self._parser.should_keep_alive()
         response = Response(self._parser.get_status_code(), b"".join(self._parts), self._head)
         self._parts = []
         self._size = 0
         self._head = b""
-        self._headed = False
+        self._headers_complete = False
         self._finish(response)
 
 
 class RaftConnection(Connection):
     """A connection to the service on rqlited's Raft port to which followers forward writes. Each
-    request and each response is a message of Protocol Buffers after its length.
+    request and each response is a Protocol Buffers message with a length prefix.
 
     A ``remote`` connection goes to another machine, which may vanish without closing it. So it
-    carries only one request, and ends as soon as nobody waits for the response. That request does
-    not use the local rqlited, and the fence makes it harmless if it arrives late."""
+    carries only one request, and ends as soon as nobody waits for the response. Closing it early is
+    safe: the request does not keep the local rqlited busy, and the batch's fencing token makes it
+    harmless if it arrives late."""
 
     def __init__(self, *, remote: bool) -> None:
         super().__init__()
@@ -228,7 +234,7 @@ class RaftConnection(Connection):
 
     def send(self, request: bytes, max_bytes: int) -> asyncio.Future[Response]:
         if self._remote or len(request) > _KEPT_BYTES:
-            self._keep = False
+            self._keep_alive = False
         return super().send(len(request).to_bytes(_LENGTH, "little") + request, max_bytes)
 
     def late(self) -> None:

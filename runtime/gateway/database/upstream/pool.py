@@ -1,4 +1,4 @@
-"""The connections to one rqlited, and the callers that wait for one, in order of arrival."""
+"""A pool of connections to one port of an rqlited. Callers get connections in order of arrival."""
 
 from __future__ import annotations
 
@@ -19,18 +19,20 @@ class Pool:
     host: str
     port: int
     common: bytes = field(repr=False)
-    """What every request has, including the password if there is one. For HTTP these are headers
-    with their line ends, and for a Raft port it is a field of the command."""
+    """The bytes that are added to every request, including the password if there is one. For the
+    HTTP port these are header lines, and for a Raft port they are the credentials field of the
+    command."""
     limit: int
-    """The number of slots."""
+    """The number of slots, which is the maximum number of connections that are in use at a time."""
     raft: RaftTarget | None = None
-    """None for the HTTP port."""
+    """The Raft port to which this pool connects, or None if it connects to the HTTP port."""
     idle: list[Connection] = field(factory=list[Connection], init=False)
     _taken: int = field(default=0, init=False)
     _waiting: deque[asyncio.Future[None]] = field(factory=deque[asyncio.Future[None]], init=False)
 
     def take_idle(self) -> Connection | None:
-        """Take a slot and an idle connection, if both are free now."""
+        """Take a slot and return an idle connection, without waiting. Return None, and take
+        nothing, unless both are available."""
         if not self.idle or self._taken >= self.limit:
             return None
         connection = self.last_idle()
@@ -48,7 +50,7 @@ class Pool:
         return None
 
     async def acquire(self) -> None:
-        """Wait for a slot."""
+        """Wait until a slot is free, and take it. The caller must release it with :meth:`leave`."""
         if self._taken < self.limit:
             # Nobody else waits, since a free slot goes to a waiting caller first.
             self._taken += 1
@@ -63,7 +65,7 @@ class Pool:
             raise
 
     def leave(self) -> None:
-        """Release a slot to the caller that has waited longest."""
+        """Release a slot. If callers wait for one, the caller that has waited longest gets it."""
         while self._waiting:
             if not (waiter := self._waiting.popleft()).done():
                 waiter.set_result(None)
@@ -71,7 +73,7 @@ class Pool:
         self._taken -= 1
 
     def fail_waiters(self, error: Exception) -> None:
-        """End the wait of all callers with this error."""
+        """Make all callers that wait for a slot raise ``error``."""
         while self._waiting:
             if not (waiter := self._waiting.popleft()).done():
                 waiter.set_exception(error)

@@ -31,11 +31,12 @@ from runtime.node.services.audit import Archived, AuditLog, Rows, time_limit
 from runtime.node.services.service import Service
 
 KEEP_S: Final = 400 * 86_400
-"""An object is deleted when its newest entry is older than this."""
+"""An object of the audit log is deleted from the bucket when its newest entry is older than this
+many seconds."""
 BATCH: Final = 5_000
-"""The most entries in one upload."""
+"""The maximum number of audit entries in one uploaded object."""
 MERGED: Final = 32
-"""A node merges its small objects when it has this many."""
+"""A node merges its small audit objects in the bucket into one when it has this many of them."""
 _SMALL_BYTES: Final = 32 << 10
 _RETRY_S: Final = 10.0
 _READ_S: Final = 10.0
@@ -45,7 +46,8 @@ log = structlog.stdlib.get_logger("bucket")
 
 
 class _Object(NamedTuple):
-    """An object of the audit log. The times are in Unix microseconds."""
+    """An object in the bucket with audit entries of the node ``peer``. ``oldest`` and ``newest``
+    are the times of its first and last entry, in Unix microseconds."""
 
     peer: str
     oldest: int
@@ -75,7 +77,8 @@ def _get(objects: Objects, stored: Stored, errors: list[str]) -> Rows:
 
 
 def upload(objects: Objects, peer: str, entries_after: Callable[[int, int], Rows]) -> None:
-    """Upload the entries of this node that are newer than its objects, and compact those.
+    """Upload this node's audit entries that are newer than those in the bucket. If the node has
+    many small objects there, merge them, and delete the expired objects of all nodes.
     ``entries_after`` is :meth:`AuditLog.entries_after`, so this also raises OSError."""
     own = _list(objects, f"audit/{peer}")
     newest = max((listed.newest for listed in own), default=0)
@@ -91,7 +94,8 @@ def upload(objects: Objects, peer: str, entries_after: Callable[[int, int], Rows
 
 
 def _merge(objects: Objects, peer: str, sources: list[Stored]) -> None:
-    """Replace objects by one. Those that are unreadable stay, and readers report them."""
+    """Replace these audit objects of the node ``peer`` by a single one with all their entries.
+    Unreadable objects are not deleted, so that readers go on reporting them."""
     contents = {stored.name: _get(objects, stored, errors=[]) for stored in sources}
     entries = {at: entry for rows in contents.values() for at, entry in rows}
     if entries:
@@ -129,7 +133,8 @@ def all_entries(objects: Objects, errors: list[str]) -> Iterator[AuditEntry]:
 
 
 def copy(source: Objects, target: Objects) -> list[str]:
-    """Copy the audit log for a restored cluster. Returns a line for each unreadable object."""
+    """Copy the audit log from an old cluster's objects to those of the cluster that is restored
+    from it. Returns an error message for each unreadable object."""
     errors: list[str] = []
     for listed in _list(source):
         if rows := _get(source, listed.stored, errors):
@@ -138,8 +143,9 @@ def copy(source: Objects, target: Objects) -> list[str]:
 
 
 class AuditArchive(Service):
-    """Uploads this node's entries at most every ``lag`` seconds, and reads those of other nodes for
-    ``audit``. A node without new entries sends no request."""
+    """Uploads this node's new audit entries to the bucket, at most every ``lag`` seconds, and lets
+    the audit log ``audit`` search the bucket for the entries of other nodes. A node without new
+    entries uploads nothing."""
 
     def __init__(self, peer: str, audit: AuditLog, bucket: Bucket, lag: float) -> None:
         self._bucket = bucket

@@ -1,5 +1,5 @@
-"""Reads the prefix of another cluster, to rebuild that cluster. It never writes there, so the other
-cluster may still be running."""
+"""Reads another cluster's backup, which is all objects under that cluster's prefix in a bucket, in
+order to restore the cluster. It never writes there, so the other cluster may still be running."""
 
 from __future__ import annotations
 
@@ -27,12 +27,13 @@ _RESTORED: Final = "restored"
 
 
 class Address(msgspec.Struct, frozen=True):
-    """Where a cluster's prefix is, and the secret that opens it."""
+    """The location of one cluster's backup (the bucket's URL and the cluster's id), and the secret
+    that decrypts it."""
 
     url: str
     cluster: str
     secret: bytes
-    """See :attr:`Secret.joined`."""
+    """The keys of the history secret, concatenated as in :attr:`Secret.joined`."""
 
     def __repr__(self) -> str:
         return f"{self.url}/{self.cluster}"
@@ -42,7 +43,8 @@ class Address(msgspec.Struct, frozen=True):
 
 
 class Survey(msgspec.Struct):
-    """What a prefix can restore."""
+    """The result of examining a cluster's backup: what can be restored from it, and what is
+    missing."""
 
     databases: list[tuple[Database, Origin]] = []
     """The databases that can be restored, each with its newest position."""
@@ -51,18 +53,19 @@ class Survey(msgspec.Struct):
     limits: list[AppLimit] = []
     profile: Profile | None = None
     dropped: dict[str, float] = {}
-    """Incarnation → when it was dropped, in Unix seconds."""
+    """For each dropped incarnation, the time of its drop in Unix seconds."""
     newest: float = 0.0
-    """The time of the last write, in Unix seconds."""
+    """The time of the newest restorable write of any database, in Unix seconds."""
     losses: list[str] = []
-    """What the prefix should have and lacks, one line each."""
+    """One message for each thing that the backup should have, but lacks."""
     gaps: dict[str, str] = {}
-    """By incarnation, the losses of those databases that can be restored only up to a gap."""
+    """For each incarnation that can be restored only up to a gap in its history, the message in
+    ``losses`` that says so."""
 
 
 def locate(url: str, secret: Secret) -> Address:
-    """The cluster at ``url``, which ends with its id unless it is the only one there. Raises
-    :class:`BucketError`."""
+    """Find the cluster's backup at ``url``. If the bucket has the backups of several clusters, the
+    URL must end with the id of one. Raises :class:`BucketError`."""
     clusters = _backups(Objects(url, "", secret))
     if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
         return Address(named[1], named[2], secret.joined)
@@ -83,18 +86,21 @@ def locate(url: str, secret: Secret) -> Address:
 
 
 def _backups(bucket: Objects) -> list[str]:
-    """The clusters in a bucket. The prefix of a restore that was cut off has no catalog."""
+    """Return the ids of the clusters that have a backup in the bucket. One without a catalog is
+    left out, because it is what an interrupted restore has left behind."""
     return [cluster for cluster in bucket.clusters() if bucket.of_cluster(cluster).list("catalog")]
 
 
 def mark_restored(new: Objects, old: str) -> None:
-    """Note in a cluster's prefix that it was restored from the cluster ``old``."""
+    """Store an object in the backup ``new`` which records that its cluster was restored from the
+    cluster with the id ``old``."""
     new.put(f"{_RESTORED}/{old}", [])
 
 
 def successors(old: Objects) -> list[str]:
-    """The clusters in the same bucket that were restored from this one. It reads only names, so
-    their secrets may differ. Raises :class:`BucketError`."""
+    """Return the ids of the clusters in the same bucket that were restored from the backup ``old``.
+    Only object names are read, so this works even if they use other secrets. Raises
+    :class:`BucketError`."""
     others = map(old.of_cluster, _backups(old))
     return [new.cluster for new in others if old.cluster in {m.stem for m in new.list(_RESTORED)}]
 
@@ -104,9 +110,9 @@ def utc(seconds: float) -> str:
 
 
 def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
-    """Make ``directory`` a copy of the journal, with a :class:`History` for each database. Returns
-    the journal's changes of the catalog, and its serials. Raises :class:`BucketError` and
-    OSError."""
+    """Download the bucket's journal of recent writes, and store them in ``directory`` as one
+    :class:`History` for each database, replacing what was there. Returns the catalog changes in the
+    journal, and the serial numbers of its objects. Raises :class:`BucketError` and OSError."""
     shutil.rmtree(directory, ignore_errors=True)
     changes = Catalog()
     serials = list[Serial]()
@@ -122,12 +128,12 @@ def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
 
 
 def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
-    """Describe each journal object that a later one names as its predecessor, but that is neither
-    present nor compacted."""
-    there = {(serial.node, serial.number) for serial in serials}
+    """Return a message for each lost object of the journal. An object is lost if a later one names
+    it as its predecessor, but it is neither among ``serials`` nor was deleted by a compaction."""
+    present = {(serial.node, serial.number) for serial in serials}
     return [
         f"the journal lacks what the node …{node} wrote at {utc(number / 1e9)}"
-        for node, number in sorted({(serial.node, serial.previous) for serial in serials} - there)
+        for node, number in sorted({(serial.node, serial.previous) for serial in serials} - present)
         if number > compacted.get(node, 0)
     ]
 
@@ -135,9 +141,10 @@ def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
 def survey(
     prefix: Prefix, scratch: Path, advance: Callable[[int], object], *, parallel: bool = True
 ) -> Survey:
-    """Find the newest position of each database. ``advance(1)`` is called for each. ``scratch`` is
-    a directory to use. With ``parallel`` it starts threads, for which the process's exit waits.
-    Raises :class:`BucketError` and OSError."""
+    """Examine a cluster's backup: find the newest restorable position of each database, and what is
+    missing. ``advance(1)`` is called for each database. ``scratch`` is a directory for a temporary
+    copy of the journal. With ``parallel``, the listings run in threads, which delay the process's
+    exit until they end. Raises :class:`BucketError` and OSError."""
     from concurrent.futures import ThreadPoolExecutor
 
     # If the secret is wrong, reading the catalog raises an error here.
@@ -147,7 +154,7 @@ def survey(
     catalog, serials = spool(prefix, scratch)
     # Read the catalog after the journal, because the journal is compacted into it.
     catalog.merge(prefix.catalog()[0])
-    found = Survey(
+    result = Survey(
         keys=[api_key for api_key in catalog.keys.values() if not api_key.revoked],
         limits=[*catalog.limits.values()],
         profile=next(iter(catalog.profiles.values()), None),
@@ -160,7 +167,7 @@ def survey(
     named = catalog.named()
     for key in catalog.databases.keys() - named.keys():
         other = catalog.databases[key]
-        found.losses.append(f"{other.app}/{other.name} existed twice, and {key} is left out")
+        result.losses.append(f"{other.app}/{other.name} existed twice, and {key} is left out")
     with ThreadPoolExecutor(_LISTERS) as pool:
         listings = (pool.map if parallel else map)(prefix.listing, named)
         for (key, database), listed in zip(named.items(), listings, strict=True):
@@ -174,13 +181,13 @@ def survey(
                 [database.start, *(segment.position for segment in own if segment.kind != "idle")]
             )
             if head is None:
-                found.losses.append(f"{name} has no complete history, and is left out")
+                result.losses.append(f"{name} has no complete history, and is left out")
             else:
-                found.databases.append((database, Origin(key, head)))
+                result.databases.append((database, Origin(key, head)))
                 times = [segment.time / 1e9 for segment in own if segment.position <= head]
-                found.newest = max([found.newest, *times])
+                result.newest = max([result.newest, *times])
                 if head < last:
-                    found.gaps[key] = f"{name} had reached {last}, but has a gap after {head}"
-                    found.losses.append(found.gaps[key])
+                    result.gaps[key] = f"{name} had reached {last}, but has a gap after {head}"
+                    result.losses.append(result.gaps[key])
             advance(1)
-    return found
+    return result

@@ -1,4 +1,5 @@
-"""The catalog: what a new cluster needs beside the histories. Names, settings, keys and limits.
+"""The catalog is the part of a backup that a restored cluster needs besides the histories: the
+names and settings of databases, API keys, limits and credentials.
 
 Catalogs merge like the directory (:mod:`protocol.wire.records`), in any order. So a part of one is
 a catalog too: a node sends only what has changed, and a reader joins all that it finds. A wake
@@ -40,18 +41,21 @@ class Database(msgspec.Struct, frozen=True):
     app: str
     name: str
     attempt: Attempt
-    """Of two databases with one name, the higher attempt has it (P15)."""
+    """Identifies the attempt that created the database. If two databases have the same name, the
+    one with the higher attempt keeps it (P15)."""
     expires: int
     start: Position
-    """Where its newest generation begins, unless that is evicted and so has nothing new. A history
-    that ends earlier may lack a restore."""
+    """The first position of the database's newest generation. If its history in the bucket ends
+    before that, a restore of the database may be missing there. It is ``0.0`` for an evicted
+    generation, which adds no new contents."""
     preference: Preference
     bookmarks: tuple[Bookmark, ...]
     record: Record
     """The database's record, as of its last change of members or tokens. A recovery needs it if no
     node has a record."""
     max_size: Annotated[int, Since(3)] = 0
-    """It belongs to ``preference``, as in a record."""
+    """The database's own size limit in bytes, or 0. It is versioned together with ``preference``,
+    so a merge takes both from the same entry."""
 
     @classmethod
     def of(cls, record: Record) -> Database:
@@ -71,6 +75,7 @@ class Database(msgspec.Struct, frozen=True):
 
     @property
     def latest(self) -> Record:
+        """``record``, updated with the newest settings and bookmarks of this entry."""
         return evolve(
             self.record,
             preference=self.preference,
@@ -91,17 +96,21 @@ class Database(msgspec.Struct, frozen=True):
 
 
 def _lasting(record: Record) -> object:
+    """Return the parts of a record whose change is worth an upload. A wake or a hibernation changes
+    none of them."""
     return record.stamp, record.token_generation, record.phase == "quarantined"
 
 
 class Profile(msgspec.Struct, frozen=True):
-    """What makes a restored cluster the same one to its clients, beside its directory."""
+    """A cluster's credentials and settings. A restored cluster takes them over, so that existing
+    clients can still connect and authenticate."""
 
     credentials: Credentials
     settings: tuple[str, ...]
     """The settings that a joining node would inherit, in the form that ``--set`` takes."""
     since: float
-    """When the node with these settings started, in Unix seconds. The latest start counts."""
+    """When the node that reported these settings started, in Unix seconds. If two profiles have
+    different settings, a merge keeps those with the later start."""
 
     def join(self, other: Profile) -> Profile:
         newer = other.since > self.since and other.settings != self.settings
@@ -110,21 +119,27 @@ class Profile(msgspec.Struct, frozen=True):
 
 
 class Catalog(msgspec.Struct):
+    """All that a backup records about a cluster apart from its histories, or a set of changes to
+    that."""
+
     databases: dict[str, Database] = {}
-    """By incarnation."""
+    """The entry of each existing database, by incarnation."""
     dropped: dict[str, float] = {}
-    """Incarnation → when it was dropped, in Unix seconds. Nothing else of it is kept here."""
+    """For each dropped incarnation, the time of its drop in Unix seconds. Its entry in
+    ``databases`` is removed."""
     keys: dict[str, ApiKey] = {}
     """The API keys, by their SHA-256 in hex. The text of a key is never stored."""
     limits: dict[str, AppLimit] = {}
-    """By ``app/kind``."""
+    """The applications' limits, by keys of the form ``app/kind``."""
     compacted: dict[str, int] = {}
-    """Node → the highest number of its journal objects that a compaction has deleted."""
+    """For each node, the highest serial number among its journal objects that a compaction has
+    deleted. An absent object up to that number is not lost."""
     profiles: dict[str, Profile] = {}
-    """The profiles, by the cluster id in the CA's name. A cluster has one CA, so there is one
-    profile."""
+    """The cluster's credentials and settings, keyed by the cluster id in the name of its
+    certificate authority. A cluster has one such authority, so there is at most one entry."""
     counts: Annotated[dict[str, int], Since(3)] = {}
-    """Store id → the highest count of its journal objects
+    """For each node's store id, the highest value of the counter that the node raises with each
+    journal object. It reveals a data directory that was rolled back
     (:mod:`runtime.node.history.bucket.witness`)."""
 
     def __bool__(self) -> bool:
@@ -134,7 +149,8 @@ class Catalog(msgspec.Struct):
         return Catalog(*map(dict, msgspec.structs.astuple(self)))
 
     def merge(self, other: Catalog) -> Catalog:
-        """Join ``other`` into this catalog. Returns what that has changed."""
+        """Merge ``other`` into this catalog, and return a catalog of just the entries that have
+        changed."""
         dropped = _merge(self.dropped, other.dropped, min)
         for incarnation in dropped:
             self.databases.pop(incarnation, None)
@@ -152,7 +168,8 @@ class Catalog(msgspec.Struct):
         )
 
     def named(self) -> dict[str, Database]:
-        """By incarnation, the databases that have their name: one for each (P15)."""
+        """Return the databases by incarnation, with only one for each name. Of several with the
+        same name, the one with the highest creation attempt is returned (P15)."""
         ordered = sorted(self.databases.items(), key=lambda item: (item[1].attempt, item[0]))
         return dict(
             {(database.app, database.name): (key, database) for key, database in ordered}.values()
@@ -169,35 +186,41 @@ def _merge(ours: dict[str, T], theirs: dict[str, T], join: Callable[[T, T], T]) 
 
 
 class Changes:
-    """Finds what a node's directory has and the bucket lacks. ``known``: the bucket's catalog."""
+    """Computes the changes that this node has to send so that the bucket's catalog matches the
+    node's directory. ``known`` is the catalog that the bucket is assumed to have."""
 
     def __init__(self, state: NodeState, known: Catalog) -> None:
         self._state = state
         self.known = known
         self.profile: Callable[[], Profile] | None = None
         self.dropped_here: Collection[str] = ()
-        """The dropped databases of which this node keeps the history."""
+        """The incarnations of the dropped databases whose histories this node still keeps."""
         self._records: dict[str, Record] = {}
         self._digest: tuple[dict[int, int], dict[int, int]] | None = None
         self._lost = Catalog()
+        """The entries that were sent before, but that :meth:`compare` has found missing in the
+        bucket."""
 
     def learn(self, stored: Catalog) -> None:
-        """Note that the bucket also has ``stored``. The directory is compared again, because
-        ``stored`` may name a database that was dropped before this node started."""
+        """Record that the bucket's catalog also has the entries in ``stored``. If any are new, the
+        next :meth:`take` compares the whole directory again, because they may include a database
+        that was dropped before this node started."""
         if self.known.merge(stored):
             self._digest = None
 
     def compare(self, stored: Catalog) -> None:
-        """Take ``stored`` as all that the bucket has. Whatever it lacks is sent, even if it was
-        sent before."""
+        """Record that ``stored`` is the bucket's complete catalog. The next :meth:`take` returns
+        whatever it lacks, even entries that were sent before."""
         self._lost = stored.copy().merge(self.known)
-        # Claim no compaction, because a wrong claim would hide a missing object of the journal.
+        # Do not resend which journal objects were compacted, because a wrong number there would
+        # hide a missing object of the journal.
         self._lost.compacted = {}
         self.known.merge(stored)
         self._digest = None
 
     def take(self, now: float) -> Catalog:
-        """What has changed since the last call. ``now``: Unix seconds."""
+        """Return the catalog entries that have changed since the last call, and count them as sent.
+        ``now``, in Unix seconds, is recorded as the time of any new drop."""
         changed = self._of_directory(now)
         # A database that was dropped before any catalog named it may have segments in the bucket,
         # and only this entry makes them expire.

@@ -1,4 +1,5 @@
-"""Copies the histories of an earlier cluster's prefix for the cluster that succeeds it.
+"""Copies the histories from an old cluster's prefix in a bucket to the new cluster that is restored
+from it.
 
 The new cluster then needs nothing of the old prefix. That is only read, so the old cluster may
 still be running. Each history gets one more generation, which ends the old cluster's part of it and
@@ -39,24 +40,27 @@ T = TypeVar("T")
 
 @frozen
 class Copied:
-    """The outcome for one database."""
+    """The result of copying one database's history from a backup."""
 
     generation: Generation | None
-    """The generation with which the database continues, or None if it is left out."""
+    """The generation with which the database starts in the new cluster, or None if the database is
+    not restored."""
     losses: list[str]
-    """What the old prefix should have and lacks, one line each."""
+    """One message for each part of this database's history that the backup should have, but
+    lacks."""
 
 
 @define
 class Copier:
-    """Methods raise :class:`runtime.node.history.errors.HistoryError` and OSError.
+    """Copies database histories from an old cluster's backup to a new cluster. Its methods raise
+    :class:`runtime.node.history.errors.HistoryError` and OSError.
 
     Attributes:
         source: The old prefix.
         spool: Its journal, as :func:`runtime.node.history.bucket.backup.spool` has stored it.
         histories: The node's directory of histories. Each copy passes through it.
-        target: The new prefix. None: the copies stay in ``histories``.
-        at: The time to restore, in Unix nanoseconds. None: the newest write.
+        target: The new prefix, or None if the copies stay in ``histories``.
+        at: The time to restore, in Unix nanoseconds, or None for the newest write.
     """
 
     source: Prefix
@@ -68,17 +72,20 @@ class Copier:
     def copy(
         self, databases: Iterable[tuple[Record, Origin]], advance: Callable[[int], object]
     ) -> list[Copied]:
-        """Copy these databases, each with the newest position that a survey has found."""
+        """Copy the histories of these databases, and return the results in the same order. Each
+        record comes with the newest position that the backup is expected to have. ``advance(1)`` is
+        called after each database."""
         with ThreadPoolExecutor(_TRANSFERS) as transfers, ThreadPoolExecutor(_DATABASES) as pool:
-            found: list[Copied] = []
+            results: list[Copied] = []
             for copied in pool.map(partial(self._database, transfers), databases):
-                found.append(copied)
+                results.append(copied)
                 advance(1)
-            return found
+            return results
 
     def dropped_since(self, dropped: Mapping[str, float]) -> list[str]:
-        """A loss for each database that was dropped after the time to restore. The catalog forgets
-        its name, so it cannot be restored. ``dropped``: as in a survey."""
+        """Return a warning for each database that may have existed at the time to restore, but was
+        dropped later. It cannot be restored, because the catalog no longer has its name.
+        ``dropped`` maps incarnations to the times of their drops, in Unix seconds."""
         return [
             f"the database {incarnation} was dropped at {utc(seconds)}, and is left out"
             for incarnation, seconds in sorted(dropped.items())
@@ -102,7 +109,8 @@ class Copier:
         return True
 
     def _position(self, history: History, head: Position) -> Position:
-        """The position to restore. Raises :class:`Gap`."""
+        """Return the position that the history had at the time to restore, or ``head`` if no time
+        was requested. Raises :class:`Gap`."""
         if self.at is None:
             return head
         return trio.run(partial(search.at_time, _Local(history), history.id, self.at))[0]
@@ -161,7 +169,9 @@ class Copier:
     def _continue(
         self, history: History, record: Record, newest: Position, errors: list[str]
     ) -> Generation:
-        """Add the next generation to a downloaded history. Raises :class:`Gap`."""
+        """Add to a downloaded history the generation with which the database starts in the new
+        cluster, and return it. Segments beyond a gap are deleted, and ``errors`` gets a message if
+        the history ends before ``newest``. Raises :class:`Gap`."""
         timeline = history.timeline()
         if (head := timeline.head()) is None:
             raise Gap("it has no complete history")
@@ -185,7 +195,8 @@ class Copier:
 
 @frozen
 class _Local:
-    """See :class:`runtime.node.history.search.Readable`."""
+    """Lets :func:`runtime.node.history.search.at_time` read a history that is completely on this
+    disk. It implements :class:`runtime.node.history.search.Readable`."""
 
     history: History
 

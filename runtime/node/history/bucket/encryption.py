@@ -26,7 +26,8 @@ BLOCK: Final = 1 << 20
 KEY_BYTES: Final = 32
 _MAGIC: Final = b"torpor\x00\x02"
 _MAGIC_OF_0_2_0: Final = b"torpor\x00\x01"
-"""That release replicated rows instead of pages, so its histories cannot be replayed."""
+"""The first bytes of an object from Torpor 0.2.0. That release replicated rows instead of pages, so
+its histories cannot be replayed."""
 _ID: Final = 8
 _SALT: Final = 32
 _TAG: Final = 16
@@ -34,11 +35,12 @@ HEAD: Final = len(_MAGIC) + _ID + _SALT
 
 
 class BucketError(HistoryError):
-    """The bucket cannot be used. The text is one line: the cause, and what to do."""
+    """An operation on the bucket has failed. The message is one line that gives the cause, and what
+    to do."""
 
 
 class Damaged(BucketError):
-    """An object is not what was written."""
+    """An object in the bucket is corrupt: it fails authentication, or cannot be decoded."""
 
 
 class WrongSecret(BucketError):
@@ -46,14 +48,16 @@ class WrongSecret(BucketError):
 
 
 class WrongRelease(WrongSecret):
-    """An object is in a format that this release does not read. Like one with another secret, it is
-    not damaged, and a prefix that has only such catalogs is neither read nor written."""
+    """An object is in the format of a release that this one cannot read. It is handled like a wrong
+    secret, and not as damage: if all catalogs of a backup are like this, the node neither reads nor
+    writes that backup."""
 
 
 @frozen
 class Secret:
-    """The history secret. Unlike the cluster's secret, it lets nobody join. ``key`` encrypts and
-    decrypts, and ``others`` only decrypt. Each has 32 bytes."""
+    """The history secret, which encrypts the backup. Unlike the cluster's secret, it does not let a
+    node join. ``key`` encrypts and decrypts, and the keys in ``others`` only decrypt, during a
+    rotation. Each key has 32 bytes."""
 
     key: bytes = field(repr=False)
     others: tuple[bytes, ...] = field(default=(), repr=False)
@@ -80,7 +84,8 @@ class Secret:
 
     @classmethod
     def split(cls, joined: bytes) -> Secret:
-        """Return the secret whose :attr:`joined` keys these are."""
+        """Build a secret from concatenated keys of 32 bytes, of which the first one encrypts. This
+        is the inverse of :attr:`joined`."""
         keys = [joined[at : at + KEY_BYTES] for at in range(0, len(joined), KEY_BYTES)]
         return cls(keys[0], tuple(keys[1:]))
 
@@ -99,7 +104,8 @@ class Secret:
         return hmac.digest(self.key, b"torpor history key id 1", "sha256")[:_ID]
 
     def encrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
-        """The bytes of the object ``name``, whose contents are ``chunks`` of any sizes."""
+        """Encrypt the concatenation of ``chunks``, which may have any sizes, and yield the bytes to
+        store. The result can be decrypted only under the same object ``name``."""
         salt = secrets.token_bytes(_SALT)
         cipher = self._cipher(name, salt)
         yield _MAGIC + self.id + salt
@@ -107,8 +113,9 @@ class Secret:
             yield cipher.encrypt(nonce, block, None)
 
     def decrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
-        """The contents of the object ``name``. They are complete only if the iterator ends without
-        an error. Raises :class:`Damaged` and :class:`WrongSecret`."""
+        """Decrypt the stored bytes ``chunks`` of the object ``name``, and yield its contents in
+        blocks. They are complete only if the iterator ends without an error. Raises
+        :class:`Damaged` and :class:`WrongSecret`."""
         rest = iter(chunks)
         head = b""
         while len(head) < HEAD and (chunk := next(rest, None)) is not None:
@@ -143,7 +150,8 @@ class Secret:
 
 
 def _blocks(chunks: Iterator[bytes], size: int, first: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(nonce, block) for blocks of ``size`` bytes. The last is shorter, and may be empty."""
+    """Cut ``first`` followed by ``chunks`` into blocks of ``size`` bytes, and yield each as
+    ``(nonce, block)``. The last block is always shorter, and may be empty."""
     buffer = bytearray(first)
     number = 0
     while True:

@@ -1,4 +1,5 @@
-"""Sends the newest writes of all databases that run on this node, and the directory's changes.
+"""Uploads the newest writes of all databases that run on this node, and the changes of its
+directory, to the bucket's *journal*.
 
 That is one object every ``history.lag``, and none if nothing is new: a request for each database
 would cost 13 dollars a month each at AWS. The Raft logs are only read, so a bucket that is down or
@@ -31,29 +32,33 @@ from runtime.node.history.timeline import Timeline
 RETRY_S: Final = 1.0
 _READERS: Final = 4
 _READ_S: Final = 2.0
-"""Seconds for a replica to report its writes. A slower one is skipped, so that it does not hold up
-the others."""
+"""The seconds that reading one replica's new writes may take. A slower replica is skipped in this
+round, so that it does not hold up the others."""
 
 log = structlog.stdlib.get_logger("bucket")
 
 
 @define
 class _Cursor:
-    """How far this node has got in a database's log."""
+    """How far this node has read one database's Raft log for the journal."""
 
     generation: int
     after: int
-    """The index at which the cursor began, which is the end of this node's segments."""
+    """The Raft index after which the journal's writes begin. This node's segments ended there when
+    the cursor was created."""
     sent: int
+    """The Raft index up to which writes were added to a journal object."""
     read: int
     """The index up to which the log was read. There is no write in ``(sent, read]``."""
     paused_at: int = 0
-    """When the pause began during which the log was read to its end. The log cannot grow before
-    that pause ends."""
+    """If the log was read to its end while rqlited was paused, the time at which that pause began,
+    and otherwise 0. The log cannot grow during the same pause, so it need not be read again."""
 
 
 class Span(NamedTuple):
-    """The bucket's journal has all writes of ``(after, read]``. Its ranges end at ``sent``."""
+    """The part of one database's log that this node has sent to the journal. The journal has all
+    writes of the positions ``(after, read]``. What was uploaded ends at ``sent``, and the log has
+    no write between ``sent`` and ``read``."""
 
     after: Position
     sent: Position
@@ -62,19 +67,21 @@ class Span(NamedTuple):
 
 @define
 class _Behind:
-    """A log that was not read to its end. It has been behind ``since`` this time, in Unix seconds.
-    ``because`` is the error, if there was one."""
+    """Records that a database's Raft log has not been read to its end for the journal. ``since`` is
+    the time from which writes may be unread, in Unix seconds. ``because`` is the error, if there
+    was one."""
 
     since: float
     because: str = ""
 
 
 class Journal:
-    """Runs in the node's event loop.
+    """Periodically uploads one object with the new writes of all databases that run on this node,
+    and the changes of the catalog. It runs in the node's event loop.
 
     Args:
         applying: The generation of each database whose log this node applies, by incarnation.
-        upload: Has the segments uploaded that a position needs. It does not wait.
+        upload: Starts a background upload of the segments of a history up to a position.
         attempt: Runs a blocking call to the bucket, and reports its failure to the operator.
     """
 
@@ -96,28 +103,31 @@ class Journal:
         self._attempt = attempt
         self._witness = witness
         self.node: Final = state.config.peer[-8:]
-        """This node's name in the journal."""
+        """The last 8 characters of this node's peer id, which identify it in the journal's
+        objects."""
         self.uncounted = False
-        """Whether the next object is sent even if it is empty, to raise this node's count."""
+        """Whether to send the next journal object even if it is empty, so that the bucket gets a
+        higher value of this node's rollback counter (see :class:`Witness`)."""
         self.changes = Changes(state, Catalog())
         self.lock = trio.Lock()
-        """Held while writes are on their way to the bucket."""
+        """Held while a journal object is collected and uploaded."""
         self.sent = 0
         """The number of journal objects that this process has sent."""
         self.spans: dict[str, Span] = {}
-        """What the journal has of each database, by incarnation. Whoever reads the spans deletes
-        those that are no longer needed."""
+        """For each incarnation, the range of its log that this node has sent to the journal. The
+        service that measures the lag deletes the entries that are no longer needed."""
         self.waiting_since = 0.0
-        """When the unsent entry was collected, in Unix seconds, or 0 if nothing waits."""
+        """When the journal object that still has to be uploaded was collected, in Unix seconds, or
+        0 if there is none."""
         self._cursors: dict[str, _Cursor] = {}
         self._behind: dict[str, _Behind] = {}
         self._entry = Entry()
         self._number = 0
-        """The serial number of the last object."""
+        """The serial number of the last journal object that this process has prepared."""
 
     @property
     def errors(self) -> list[str]:
-        """Why logs cannot be read."""
+        """An error message for each database whose Raft log could not be read for the journal."""
         return [lag.because for lag in self._behind.values() if lag.because]
 
     async def run(self, lag: float) -> None:
@@ -133,7 +143,8 @@ class Journal:
             await trio.sleep_until(due)
 
     async def flush(self) -> bool:
-        """Send what is new, or what has failed before. Returns whether that has succeeded."""
+        """Upload one journal object: the one whose upload has failed before, or else one with the
+        new writes and changes, if there are any. Returns False if the upload fails."""
         async with self.lock:
             if not self.waiting_since:
                 await self._collect()
@@ -159,8 +170,9 @@ class Journal:
         return True
 
     async def _count(self) -> int:
-        """Give the entry the next count, once that is durable, and return it (P71). If the disk
-        fails, the entry is sent without one, because the backup matters most just then."""
+        """Durably raise this node's rollback counter (see :class:`Witness`), put the new value into
+        the pending journal object, and return it (P71). If the disk fails, the object is sent
+        without a new value, because the backup matters most just then."""
         try:
             count = await threads.run(self._witness.advance)
         except OSError as error:
@@ -170,12 +182,14 @@ class Journal:
         return count
 
     def rewind(self, incarnation: str) -> None:
-        """Send a database's writes again, after its segments. The caller holds ``lock``."""
+        """Forget how far a database's log was sent, so that the next journal object starts again at
+        the end of this node's segments. The caller must hold ``lock``."""
         self._cursors.pop(incarnation, None)
         self.spans.pop(incarnation, None)
 
     def omit(self, incarnation: str) -> None:
-        """Send nothing more of a database that is erased. The caller holds ``lock``."""
+        """Remove the writes and the catalog entry of an erased database from the journal object
+        that has not been uploaded yet. The caller must hold ``lock``."""
         self._entry.ranges = [
             entry_range for entry_range in self._entry.ranges if entry_range.history != incarnation
         ]

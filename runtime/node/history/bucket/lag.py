@@ -23,15 +23,17 @@ from runtime.node.history.errors import HistoryError
 NOTHING: Final = Position(0, 0)
 _POLL_S: Final = 1.0
 _STALE_S: Final = 30.0
-"""A measurement that is older than this says nothing about the present."""
+"""If the last measurement of the lag is older than this many seconds, the lag is reported as
+unknown."""
 
 
 class Lag:
-    """Runs in the node's event loop. ``state`` is only read.
+    """Finds the oldest write on this node that the bucket may lack. It runs in the node's event
+    loop, and only reads ``state``.
 
     Args:
-        uploaded: The position of a history up to which this node has uploaded all segments.
-        live: The nodes that are live.
+        uploaded: Returns the position up to which this node has uploaded a history's segments.
+        live: Returns the peer ids of the nodes that are live.
     """
 
     def __init__(
@@ -53,12 +55,14 @@ class Lag:
         self._unknown = ""
         self._measured = 0.0
         self._reached: dict[str, Position] = {}
-        self._found: dict[str, tuple[object, float | None]] = {}
-        """The last result for each replica, with the facts that it depends on."""
+        self._cache: dict[str, tuple[object, float | None]] = {}
+        """For each incarnation, the state of the replica at the last call of :meth:`_oldest`, and
+        that call's result, which is reused while the state stays the same."""
 
     @property
     def unknown(self) -> str:
-        """Why ``oldest`` does not count, or an empty string."""
+        """The reason why the lag is unknown, so that ``oldest`` must not be trusted, or an empty
+        string if it is known."""
         if clock.monotonic() > self._measured + _STALE_S or not self._measured:
             return "the logs have not been compared with the bucket"
         return self._unknown
@@ -73,10 +77,10 @@ class Lag:
         state = self._state
         times = list[float]()
         unknown = self._unobserved()
-        # Only these replicas can be ahead of the bucket. Every other replica has a complete
-        # receipt.
+        # Only these replicas can be ahead of the bucket. For every other replica, the engine has a
+        # receipt which says that the bucket has all of its writes.
         without_receipt = state.uploads.keys() | state.awake
-        for known in (self._reached, self._found, self._journal.spans):
+        for known in (self._reached, self._cache, self._journal.spans):
             for incarnation in known.keys() - without_receipt:
                 del known[incarnation]
         for incarnation in sorted(without_receipt):
@@ -104,21 +108,24 @@ class Lag:
         return ""
 
     async def _oldest(self, replica: Replica) -> float | None:
+        """Return the time of the replica's oldest write that the bucket may lack, in Unix seconds,
+        or None if there is none."""
         incarnation = replica.incarnation
-        reached = self._reach(replica)
+        reached = self._backed_up_through(replica)
         # Only the log of a running replica can get a write while these facts stay the same.
         work = self._state.uploads.get(incarnation)
         process = replica.process
         stopped = process.state == "none" or process.paused_at
         facts = reached, process.run, stopped, work and work.through
-        before, oldest = self._found.get(incarnation, (None, None))
+        before, oldest = self._cache.get(incarnation, (None, None))
         if before != facts or (oldest is None and not stopped):
             oldest = await self._archiver.first_write_time(replica, reached)
-            self._found[incarnation] = facts, oldest
+            self._cache[incarnation] = facts, oldest
         return oldest
 
-    def _reach(self, replica: Replica) -> Position:
-        """The position up to which the bucket is known to have all writes."""
+    def _backed_up_through(self, replica: Replica) -> Position:
+        """Return the position up to which the bucket is known to have all writes of this replica's
+        database."""
         incarnation = replica.incarnation
         generation = replica.record.generation
         receipt = self._state.receipts.get(incarnation)

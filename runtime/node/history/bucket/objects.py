@@ -34,10 +34,12 @@ if TYPE_CHECKING:
     from obstore.store import LocalStore, S3Store
 
 TIMEOUT: Final = 30.0
-"""Seconds for one request. Large objects are sent and read in parts."""
+"""The timeout of one request to the bucket, in seconds. Large objects are transferred in several
+requests."""
 _PART: Final = 8 << 20
 _DRAFT: Final = "#1"
-"""Ends the name of an unfinished object in a directory. obstore does not list such files."""
+"""The suffix of an object's file while it is being written, if the bucket is a local directory.
+obstore leaves such files out of its listings."""
 _CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
 
 
@@ -46,12 +48,12 @@ class Unavailable(BucketError, errors.Unavailable):
 
 
 class Missing(BucketError):
-    """An object is not there."""
+    """The requested object does not exist in the bucket."""
 
 
 class Stored(NamedTuple):
-    """An object. ``name`` is relative to the cluster's prefix, ``size`` is in bytes as stored, and
-    ``time`` is when it was put, in Unix seconds."""
+    """An object in a listing of the bucket. ``name`` is relative to the cluster's prefix, ``size``
+    is its encrypted size in bytes, and ``time`` is when it was uploaded, in Unix seconds."""
 
     name: str
     size: int
@@ -59,18 +61,20 @@ class Stored(NamedTuple):
 
     @property
     def stem(self) -> str:
-        """The last part of the name that :meth:`Objects.put` was given."""
+        """The object's name without its folders, and without the ``~RANDOM-KEY_ID`` that
+        :meth:`Objects.put` has appended."""
         return self.name.rpartition("/")[2].rpartition("~")[0]
 
     @property
     def key_id(self) -> str:
-        """The id of the key that has encrypted the object, so that a listing shows it. It is empty
-        for an object of 0.3.0."""
+        """The id of the key that encrypted the object, as given at the end of the object's name. It
+        is empty for an object that Torpor 0.3.0 wrote."""
         return self.name.rpartition("~")[2].partition("-")[2]
 
 
 def timestamp() -> str:
-    """A name that sorts by time, for people who look into the bucket. No rule relies on it."""
+    """Return the current UTC time as text for an object's name, so that people who look into the
+    bucket see objects in order. Correctness never depends on it."""
     return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(clock.now()))
 
 
@@ -92,7 +96,8 @@ def _write_file(bucket: Path, path: str, blocks: Iterable[bytes]) -> None:
 
 
 class Objects:
-    """The objects of one cluster. All methods raise :class:`Unavailable`.
+    """Reads and writes the encrypted objects of one cluster in a bucket. All methods block, and
+    raise :class:`Unavailable` if the bucket fails.
 
     Args:
         url: ``s3://bucket[/prefix]``, or the absolute path of an existing directory.
@@ -120,11 +125,12 @@ class Objects:
         self.cluster = cluster
         self.secret = secret
         self.requests = Counter[str]()
-        """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
+        """The number of requests made to the bucket so far, by kind: ``put``, ``get``, ``list`` and
+        ``delete``."""
         self._timeout = timedelta(seconds=timeout)
         self._given_store = store
         self._uploading: list[str] = []
-        """The key id of each put that is in progress."""
+        """For each upload in progress, the id of the key that encrypts it."""
         self._directory = Path(url) if url.startswith("/") else None
 
     def of_cluster(self, cluster: str) -> Objects:
@@ -132,11 +138,13 @@ class Objects:
         return Objects(self.url, cluster, self.secret, store=self._given_store)
 
     def with_secret(self, secret: Secret) -> Objects:
-        """Return the same objects, as another secret opens them."""
+        """Return a client for the same cluster's objects that encrypts and decrypts with
+        ``secret``."""
         return Objects(self.url, self.cluster, secret, store=self._given_store)
 
     def encrypting(self) -> Sequence[str]:
-        """Return the ids of the keys of the next put, and of those that are in progress."""
+        """Return the ids of the keys that this client still encrypts with: the current key, and
+        those of the uploads in progress."""
         return sorted({self.secret.id.hex(), *self._uploading})
 
     def put(self, stem: str, chunks: Iterable[bytes], *, read_back: bool = False) -> str:
@@ -177,8 +185,9 @@ class Objects:
         return size
 
     def get(self, stored: Stored) -> Iterator[bytes]:
-        """An object's contents, in blocks. They are complete only if the iterator ends without an
-        error. Raises :class:`Missing`, ``Damaged`` and ``WrongSecret``."""
+        """Download and decrypt an object, and yield its contents in blocks. They are complete only
+        if the iterator ends without an error. Raises :class:`Missing`, ``Damaged`` and
+        ``WrongSecret``."""
         path = self._path(stored.name)
 
         def parts() -> Iterator[bytes]:
@@ -191,16 +200,18 @@ class Objects:
         return self.secret.decrypt(path, parts())
 
     def read(self, stored: Stored) -> bytes:
-        """All of :meth:`get`."""
+        """Download and decrypt an object, and return its whole contents. Raises the same errors as
+        :meth:`get`."""
         return b"".join(self.get(stored))
 
     def list(self, folder: str) -> Sequence[Stored]:
-        """All objects below ``folder``, by name."""
+        """Return all objects below ``folder``, sorted by name."""
         with self._request("list"):
             # obstore's types name Arrow, which is not installed.
-            found = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
-            # Another node may have named an object and not synced the name yet, while the caller
-            # deletes older copies because this one is listed.
+            listing = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
+            # If the bucket is a directory, another node may have renamed a file into place without
+            # having synced the folder yet. Sync it, because the caller may delete older copies on
+            # the strength of this listing.
             self._sync(folder)
         return sorted(
             Stored(
@@ -208,7 +219,7 @@ class Objects:
                 metadata["size"],
                 metadata["last_modified"].timestamp(),
             )
-            for metadata in found
+            for metadata in listing
         )
 
     def folders(self, folder: str) -> Sequence[str]:
@@ -230,7 +241,8 @@ class Objects:
                 continue
 
     def delete_drafts(self, folder: str) -> None:
-        """Durably delete what interrupted puts have left in a folder of a directory."""
+        """If the bucket is a local directory, durably delete the unfinished files that interrupted
+        uploads have left in ``folder``."""
         if self._directory is not None:
             for draft in matching(self._directory / self._path(folder), f"*{_DRAFT}"):
                 with self._request("delete"):
@@ -244,8 +256,8 @@ class Objects:
 
     def _folders(self, prefix: str | None) -> Sequence[str]:
         with self._request("list"):
-            found = self._store.list_with_delimiter(prefix)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
-        return sorted(path.rpartition("/")[2] for path in found)
+            paths = self._store.list_with_delimiter(prefix)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
+        return sorted(path.rpartition("/")[2] for path in paths)
 
     def _path(self, name: str) -> str:
         return f"{self.cluster}/{name}"

@@ -1,4 +1,5 @@
-"""What one cluster has in a bucket: segments, journal and catalog.
+"""The layout of one cluster's backup under its prefix in a bucket: the segments of its histories,
+the journal of recent writes, and the catalog.
 
 Everything here blocks, and knows nothing of a node. An object is deleted only after those that
 replace it are stored. So a reader that takes the journal first, and then the segments and the
@@ -29,9 +30,10 @@ from runtime.node.history.segment import Segment, Write, pack_entries, parse_all
 from runtime.node.history.timeline import Timeline
 
 BATCH: Final = 16 << 20
-"""Bytes of writes that are in memory at one time, give or take one object of the journal."""
+"""The approximate number of bytes of writes that are held in memory at one time, when a journal
+object is collected or the journal is read."""
 _LARGEST: Final = 1 << 30
-"""Bytes of the contents of a journal entry or a catalog."""
+"""The maximum size in bytes of a journal object or a catalog after decompression."""
 _RELISTS: Final = 5
 _COUNTED: Final = re.compile(r"\w+-(?P<count>[0-9]+)-(?P<node>\w+)")
 
@@ -39,7 +41,8 @@ T = TypeVar("T")
 
 
 class Range(NamedTuple):
-    """All committed writes of ``(after, through]`` in one generation."""
+    """All committed writes of one database that have the Raft indexes ``(after, through]`` in one
+    generation, as a journal object stores them."""
 
     history: str
     generation: int
@@ -53,9 +56,10 @@ class Range(NamedTuple):
 
 
 class Serial(NamedTuple):
-    """Chains the journal objects of one node, so that a missing one is noticed. ``number``
-    rises, and is about the time in Unix ns once the node knows that. ``previous`` is 0 for
-    the first one of a process."""
+    """The serial number of a journal object, and that of the same node's ``previous`` object, so
+    that a missing object is noticed. ``number`` always rises, and is about the time in Unix
+    nanoseconds once the node knows the cluster's time. ``previous`` is 0 for the first object after
+    a start."""
 
     node: str
     number: int
@@ -63,40 +67,44 @@ class Serial(NamedTuple):
 
 
 class Entry(msgspec.Struct):
-    """One object of the journal: what one node has seen within ``history.lag``."""
+    """The contents of one journal object: the writes and catalog changes that one node has
+    collected since its previous object. A reader may combine several objects into one entry."""
 
     ranges: list[Range] = []
     catalog: Catalog = msgspec.field(default_factory=Catalog)
     serials: list[Serial] = []
-    """One for each object that this entry is made of."""
+    """The serial number of each journal object that was combined into this entry."""
 
 
 Listing = dict[Segment, list[Stored]]
-"""Each segment with its copies. There are several if two nodes have uploaded it."""
+"""Maps each segment of a history to the objects in the bucket that store it. There are several if
+more than one node has uploaded it."""
 
 
 class Prefix:
-    """Reads and writes one cluster's objects. All methods raise
-    :class:`runtime.node.history.bucket.encryption.BucketError`."""
+    """Reads and writes one cluster's backup: its segments, journal and catalog. All methods block,
+    and may raise :class:`runtime.node.history.bucket.encryption.BucketError`."""
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
         self.growth: Final = Growth()
         self.unreadable: dict[str, str] = {}
-        """Object → why it was rejected. Until it has been read, it counts as absent, so an upload
-        replaces it."""
+        """The error message for each object, by name, that could not be decrypted or decoded.
+        Listings omit such an object until it is read successfully, so a member uploads its segment
+        again."""
 
     # Segments.
 
     def listing(self, history: str, unreadable: bool = False) -> Listing:
-        """List the segments of a history, each with its copies. Objects that were rejected before
-        are included only with ``unreadable``."""
-        found: Listing = {}
+        """List the segments of a history in the bucket, each with the objects that store it.
+        Objects that were found to be unreadable before are included only if ``unreadable`` is
+        set."""
+        listing: Listing = {}
         for stored in (self.objects.list if unreadable else self._list)(f"db/{history}"):
             for segment in parse_all([stored.stem]):
-                found.setdefault(segment, []).append(stored)
-        self.growth.listed(history, len(found))
-        return found
+                listing.setdefault(segment, []).append(stored)
+        self.growth.listed(history, len(listing))
+        return listing
 
     def put(self, history: str, segment: Segment, path: Path, *, read_back: bool = False) -> None:
         """Upload a segment's file, and delete any unreadable copies of it. The file is verified
@@ -110,8 +118,9 @@ class Prefix:
         self._delete([name for name in [*self.unreadable] if name.startswith(f"{stem}~")])
 
     def get(self, copies: Sequence[Stored], path: Path | None) -> None:
-        """Download the first intact copy of a segment. Without a ``path`` it is only read and
-        authenticated. Raises OSError too."""
+        """Download a segment to ``path`` from the first of the objects ``copies`` that is intact.
+        If ``path`` is None, the contents are only authenticated, and discarded. If all copies fail,
+        the last error is raised. Also raises OSError."""
         for stored in copies:
             try:
                 with (path or Path("/dev/null")).open("wb") as file:
@@ -125,14 +134,17 @@ class Prefix:
                     raise
 
     def prune(self, history: str, cutoff: int, bookmarks: Iterable[Position]) -> Timeline:
-        """Delete what is older than ``cutoff`` (Unix ns), and needless by what the bucket itself
-        lists (H8). Returns what is left."""
-        # A listing is not atomic. If another node merges meanwhile, it may miss both the old
-        # segments and the new one, and what comes before that gap would seem needless.
-        found = self.listing(history) | self.listing(history)
-        needless = Timeline(history, found).needless(cutoff, bookmarks)
-        self.delete(found, needless)
-        return Timeline(history, found.keys() - needless)
+        """Delete a history's segments in the bucket that are older than ``cutoff`` (Unix
+        nanoseconds), and that no later moment or bookmark needs. Only the bucket's own listing
+        decides that, and not a member's files (H8). Returns the timeline of the remaining
+        segments."""
+        # List twice, because a listing is not atomic. If another node merges meanwhile, one listing
+        # may miss both the old segments and the new one, and what comes before that gap would seem
+        # needless.
+        listing = self.listing(history) | self.listing(history)
+        needless = Timeline(history, listing).needless(cutoff, bookmarks)
+        self.delete(listing, needless)
+        return Timeline(history, listing.keys() - needless)
 
     def delete(self, listing: Listing, segments: Iterable[Segment]) -> None:
         """Delete the listed copies of these segments, in this order."""
@@ -147,13 +159,15 @@ class Prefix:
     # The journal.
 
     def append(self, node: str, entry: Entry, count: int = 0) -> None:
-        """Add an object to the journal. Its name repeats the sender's ``count`` from the entry's
-        catalog, so that a node need not read the whole journal before it starts."""
+        """Upload ``entry`` as a new journal object of the node ``node``. The object's name includes
+        ``count``, the node's rollback counter, which is also in the entry. So a starting node can
+        check its counter without reading the whole journal."""
         self.objects.put(f"journal/{timestamp()}-{count}-{node}", [pack(entry)])
 
     def count_above(self, node: str, store: str, known: int) -> int | None:
-        """Return a count of this node's store that is higher than ``known``, or None if the bucket
-        has none. Names only select the objects to read, since only contents are authenticated."""
+        """Return a value of the rollback counter of ``store`` that the bucket has and that exceeds
+        ``known``, or None if there is none. The counts in object names only select which objects to
+        read, because only contents are authenticated."""
         for stored in reversed(self.journal()):
             named = _COUNTED.fullmatch(stored.stem)
             if named and named["node"] == node and int(named["count"]) > known:
@@ -170,33 +184,35 @@ class Prefix:
     def batches(
         self, objects: Iterable[Stored], wanted: Callable[[Entry], bool] = lambda _: True
     ) -> Iterator[tuple[list[Stored], Entry]]:
-        """These objects of the journal, joined into entries of about :data:`BATCH` bytes. Those
-        that are unreadable, or were compacted meanwhile, are left out."""
-        read = list[Stored]()
+        """Read these journal objects, and yield them in groups of about :data:`BATCH` bytes, each
+        as the objects and their combined entry. Objects that are unreadable, were deleted
+        meanwhile, or are rejected by ``wanted`` are left out."""
+        group = list[Stored]()
         joined = Entry()
         size = 0
         for stored in objects:
             with suppress(Missing):
                 if (entry := self._read(stored, Entry)) is not None and wanted(entry):
-                    read.append(stored)
+                    group.append(stored)
                     joined.ranges += entry.ranges
                     joined.serials += entry.serials
                     joined.catalog.merge(entry.catalog)
                     size += sum(entry_range.size for entry_range in entry.ranges)
             if size >= BATCH:
-                yield read, joined
-                read = []
+                yield group, joined
+                group = []
                 joined = Entry()
                 size = 0
-        if read:
-            yield read, joined
+        if group:
+            yield group, joined
 
     def compact(
         self, objects: Iterable[Stored], erased: Container[str] = (), only: str = ""
     ) -> list[Segment]:
-        """Move what these objects of the journal have into segments and catalog, and delete them.
-        Most of it is there already. Writes of ``erased`` histories are left out. With ``only``,
-        objects that have nothing of that incarnation stay. Returns the new segments."""
+        """Move the writes and catalog changes in these journal objects into the bucket's segments
+        and catalog, where those lack them, and delete the objects. Writes of the histories in
+        ``erased`` are discarded. If ``only`` names an incarnation, only objects that mention it are
+        processed. Returns the new segments."""
         new: list[Segment] = []
 
         def wanted(entry: Entry) -> bool:
@@ -205,12 +221,14 @@ class Prefix:
             } | entry.catalog.databases.keys()
             return not only or only in named
 
-        for read, entry in self.batches(objects, wanted):
+        for group, entry in self.batches(objects, wanted):
             for history, ranges in by_history(entry.ranges).items():
                 if history not in erased:
-                    there = Timeline(history, self.listing(history))
+                    in_bucket = Timeline(history, self.listing(history))
                     for entry_range in merged(
-                        entry_range for entry_range in ranges if not there.covers(*entry_range[1:4])
+                        entry_range
+                        for entry_range in ranges
+                        if not in_bucket.covers(*entry_range[1:4])
                     ):
                         segment, data = pack_entries(*entry_range)
                         self.objects.put(f"db/{history}/{segment.name}", [data])
@@ -220,35 +238,36 @@ class Prefix:
             }
             if entry.catalog:
                 self.update(entry.catalog)
-            self._delete(stored.name for stored in read)
+            self._delete(stored.name for stored in group)
         return new
 
     # The catalog.
 
     def catalog(self) -> tuple[Catalog, list[Stored]]:
-        """The join of the catalogs, without the journal's changes, and the objects that have it.
-        Raises :class:`WrongSecret` if the secret opens none of them."""
+        """Read all catalog objects, and return their merged contents and the objects that were
+        read. Changes that are still only in the journal are not included. Raises
+        :class:`WrongSecret` if the secret decrypts none of them."""
         for _ in range(_RELISTS):
-            found = Catalog()
-            read = list[Stored]()
-            foreign = None
+            catalog = Catalog()
+            readable = list[Stored]()
+            wrong_secret = None
             # If an object is missing, another node has replaced it, and the folder is listed again.
             with suppress(Missing):
                 for stored in self.objects.list("catalog"):
                     try:
-                        found.merge(unpack(self.objects.read(stored), Catalog, stored))
-                        read.append(stored)
+                        catalog.merge(unpack(self.objects.read(stored), Catalog, stored))
+                        readable.append(stored)
                     except (Damaged, WrongSecret) as error:
                         self.unreadable[stored.name] = str(error)
-                        foreign = error if isinstance(error, WrongSecret) else foreign
-                if foreign is not None and not read:
-                    raise foreign
-                return found, read
+                        wrong_secret = error if isinstance(error, WrongSecret) else wrong_secret
+                if wrong_secret is not None and not readable:
+                    raise wrong_secret
+                return catalog, readable
         raise Unavailable(f"the catalog in {self.objects.url} changes too fast to be read")
 
     def use_key_of_catalog(self) -> None:
-        """Encrypt with the first of the secret's keys that opens a catalog. During a rotation,
-        other nodes may still lack the keys before it."""
+        """Choose the key for new objects: the first of the secret's keys that decrypts a catalog in
+        the bucket. During a rotation, other nodes may not have the newer keys yet."""
         secret = self.objects.secret
         for key in secret.keys if secret.others else ():
             with suppress(WrongSecret):
@@ -258,25 +277,28 @@ class Prefix:
                 return
 
     def update(self, changes: Catalog, forget: Collection[str] = ()) -> Catalog:
-        """Replace the catalogs by their join with ``changes``, and return it. ``forget``: dropped
-        incarnations that need no mention any more. If there is no catalog, even an empty one is
-        written: it shows other nodes whether they have the same secret."""
-        found, read = self.catalog()
-        changed = bool(found.merge(changes))
+        """Merge ``changes`` into the bucket's catalog, replace the catalog objects by a single one,
+        and return the result. The dropped incarnations in ``forget`` are removed from it. If there
+        is no catalog, even an empty one is written, so that other nodes can check their secret
+        against it."""
+        catalog, old_objects = self.catalog()
+        changed = bool(catalog.merge(changes))
         forgotten = [
-            found.dropped.pop(incarnation) for incarnation in forget if incarnation in found.dropped
+            catalog.dropped.pop(incarnation)
+            for incarnation in forget
+            if incarnation in catalog.dropped
         ]
-        if changed or forgotten or len(read) != 1:
-            self.objects.put(f"catalog/{timestamp()}", [pack(found)])
-            self._delete(stored.name for stored in read)
-        return found
+        if changed or forgotten or len(old_objects) != 1:
+            self.objects.put(f"catalog/{timestamp()}", [pack(catalog)])
+            self._delete(stored.name for stored in old_objects)
+        return catalog
 
     def _list(self, folder: str) -> list[Stored]:
-        found = self.objects.list(folder)
-        for name in self.unreadable.keys() - {stored.name for stored in found}:
+        listing = self.objects.list(folder)
+        for name in self.unreadable.keys() - {stored.name for stored in listing}:
             if name.startswith(f"{folder}/"):  # An operator has deleted this unreadable object.
                 self.unreadable.pop(name, None)
-        return [stored for stored in found if stored.name not in self.unreadable]
+        return [stored for stored in listing if stored.name not in self.unreadable]
 
     def _read(self, stored: Stored, kind: type[T]) -> T | None:
         try:
@@ -292,12 +314,13 @@ class Prefix:
 
 
 def pack(value: object) -> bytes:
-    """Return the contents of an object that holds this value."""
+    """Encode a value as compressed MessagePack, for storing as an object in the bucket."""
     return zstandard.compress(msgspec.msgpack.encode(value), 1)
 
 
 def unpack(data: bytes, kind: type[T], stored: Stored) -> T:
-    """Decode the contents of an object. Raises :class:`Damaged`."""
+    """Decode the result of :func:`pack` as a value of the type ``kind``. Raises :class:`Damaged`,
+    with the name of the object ``stored``."""
     try:
         return msgspec.msgpack.decode(decompress(data, "zstd", _LARGEST), type=kind)
     except (msgspec.MsgspecError, ValueError) as error:
@@ -305,40 +328,46 @@ def unpack(data: bytes, kind: type[T], stored: Stored) -> T:
 
 
 def by_history(ranges: Iterable[Range]) -> dict[str, list[Range]]:
-    found = defaultdict[str, list[Range]](list)
+    grouped = defaultdict[str, list[Range]](list)
     for entry_range in ranges:
-        found[entry_range.history].append(entry_range)
-    return found
+        grouped[entry_range.history].append(entry_range)
+    return grouped
 
 
 def merged(ranges: Iterable[Range]) -> list[Range]:
-    """Join the ranges that touch or overlap. Where they overlap they have the same writes,
-    whichever member sent them (H1)."""
-    found: list[Range] = []
+    """Combine the ranges of the same history and generation that touch or overlap, and return the
+    result in order. Overlapping ranges have the same writes, whichever member sent them (H1)."""
+    joined: list[Range] = []
     for entry_range in sorted(ranges, key=lambda entry_range: entry_range[:4]):
-        if not found or found[-1][:2] != entry_range[:2] or found[-1].through < entry_range.after:
-            found.append(entry_range._replace(writes=list(entry_range.writes)))
-        elif (last := found[-1]).through < entry_range.through:
+        if (
+            not joined
+            or joined[-1][:2] != entry_range[:2]
+            or joined[-1].through < entry_range.after
+        ):
+            joined.append(entry_range._replace(writes=list(entry_range.writes)))
+        elif (last := joined[-1]).through < entry_range.through:
             last.writes.extend(write for write in entry_range.writes if write.index > last.through)
-            found[-1] = last._replace(through=entry_range.through)
-    return found
+            joined[-1] = last._replace(through=entry_range.through)
+    return joined
 
 
 def lacking(
     ours: Timeline, theirs: Timeline, positions: Iterable[Position], *, checkpoints: bool
 ) -> list[Segment]:
-    """Which of our segments to upload, the small ones first.
+    """Return the segments of a member that the bucket lacks, in the order for uploading:
+    checkpoints, which are large, come last.
 
-    Members cut their segments at different places, so contents count and not names.
+    Members end their segments at different indexes, so this compares index ranges, and not names.
 
     Args:
         ours: The published segments of a member.
-        theirs: Those in the bucket.
-        positions: They are to be restorable afterwards, as far as ``ours`` has them.
-        checkpoints: Also those that only make a restore faster, or let older ones expire.
+        theirs: The segments in the bucket.
+        positions: The bucket must be able to restore these afterwards, if ``ours`` can.
+        checkpoints: Whether to include checkpoints that only make a restore faster, or that let
+            older segments expire.
     """
     history = ours.history
-    there = set(theirs.segments)
+    in_bucket = set(theirs.segments)
     newest = max((checkpoint.position for checkpoint in theirs.checkpoints()), default=None)
     base = max(
         (checkpoint.position for checkpoint in theirs.checkpoints() if not checkpoint.parent),
@@ -347,7 +376,7 @@ def lacking(
     oldest = theirs.oldest()
     chosen: set[Segment] = set()
     for segment in ours.segments:
-        if segment.history != history or segment in there:
+        if segment.history != history or segment in in_bucket:
             continue
         if segment.kind == "link":
             chosen.update([segment] if theirs.link(segment.generation) is None else [])
@@ -361,10 +390,10 @@ def lacking(
             chosen.update(ours.chain(segment))
     starts = [segment.position for segment in chosen if segment.kind == "link"]
     for origin in (Origin(history, position) for position in (*starts, *positions)):
-        if not Timeline(history, there | chosen).holds(origin):
+        if not Timeline(history, in_bucket | chosen).holds(origin):
             with suppress(Gap):
                 chosen.update(ours.plan(origin).segments)
     return sorted(
-        chosen - there,
+        chosen - in_bucket,
         key=lambda segment: (segment.kind == "checkpoint", segment.position, segment.name),
     )

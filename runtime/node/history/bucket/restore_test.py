@@ -1,4 +1,4 @@
-"""Restores a database from the bucket alone, to see that it can be done.
+"""Restores a database from the bucket alone into a temporary file, to check that the backup works.
 
 The newest position is materialized. The newest checkpoint is also built from what precedes it, by
 applying the writes, and both must have the same rows. So pages and writes check each other.
@@ -20,47 +20,50 @@ from runtime.node.rqlited import contents
 
 SCRATCH: Final = "restore-test"
 _ROOM: Final = 40
-"""A test needs up to this many bytes of disk for each compressed byte in the bucket."""
+"""A restore test is assumed to need this many bytes of free disk space for each compressed byte
+that it downloads."""
 
 
 class Inconclusive(Exception):
-    """The bucket is down, or the disk is short. That says nothing about the backup."""
+    """A restore test could not be completed, for example because the bucket is down or the disk is
+    too full. That says nothing about whether the backup is intact."""
 
 
 def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int) -> Position:
-    """Test a history, and return its newest position. It blocks.
+    """Check that a database can be restored from the bucket, and return the newest position that
+    the bucket has of it. This blocks.
 
     Args:
-        least: A position that was uploaded.
+        least: A position that was uploaded. The test fails if the bucket ends before it.
         scratch: A directory that does not exist, and is deleted afterwards.
         spare: Bytes that may be written there.
 
     Raises:
-        HistoryError: It cannot be restored.
+        HistoryError: The database cannot be restored.
         Inconclusive: The test could not be made.
     """
     try:
-        found = prefix.listing(history)
-        whole = Timeline(history, found)
+        listing = prefix.listing(history)
+        whole = Timeline(history, listing)
         if (head := whole.head()) is None or head < least:
             whole.plan(Origin(history, least))
             raise Gap(f"history ends before {least}")
 
         def rows(timeline: Timeline, position: Position) -> bytes:
-            return _rows(prefix, found, timeline, Origin(history, position), scratch, spare)
+            return _rows(prefix, listing, timeline, Origin(history, position), scratch, spare)
 
         restored = {head: rows(whole, head)}
         for checkpoint in whole.checkpoints()[-1:]:
             at = checkpoint.position
             before = [
                 segment
-                for segment in found
+                for segment in listing
                 if segment.kind != "checkpoint" or segment.position != at
             ]
             if not (earlier := Timeline(history, before)).holds(Origin(history, at)):
                 continue
             if rows(earlier, at) != (restored.get(at) or rows(whole, at)):
-                raise HistoryError(f"its checkpoint and its writes give other rows at {at}")
+                raise HistoryError(f"its checkpoint at {at} differs from a replay of its writes")
     except contents.Unreadable as error:
         raise HistoryError(str(error)) from None
     except (Unavailable, Missing, OSError) as error:
@@ -70,17 +73,19 @@ def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int
 
 
 def _rows(
-    prefix: Prefix, found: Listing, timeline: Timeline, origin: Origin, scratch: Path, spare: int
+    prefix: Prefix, listing: Listing, timeline: Timeline, origin: Origin, scratch: Path, spare: int
 ) -> bytes:
+    """Restore the database at ``origin`` from the bucket into ``scratch``, and return a digest of
+    its contents."""
     needed = timeline.plan(origin).segments
-    room = _ROOM * sum(found[segment][0].size for segment in needed)
+    room = _ROOM * sum(listing[segment][0].size for segment in needed)
     if room > spare:
-        raise Inconclusive(f"the disk is short of the {(room >> 20) + 1} MiB that it may need")
+        raise Inconclusive(f"the disk lacks the {(room >> 20) + 1} MiB that the test may need")
     history = History(scratch / origin.history)
     try:
         history.create()
         for segment in needed:
-            prefix.get(found[segment], history.file(segment))
+            prefix.get(listing[segment], history.file(segment))
         history.materialize(origin, file := scratch / "restored.sqlite")
         return contents.digest_of_file(file)
     finally:

@@ -1,5 +1,5 @@
-"""Replaces objects of a history by others that restore the same positions (H8, H9), and objects of
-an older key by copies.
+"""Rewrites objects in the bucket: it merges segments and adds checkpoints, so that fewer objects
+restore the same positions (H8, H9), and it encrypts objects again with a new key.
 
 The new objects are made from the bucket's own, and not from a member's files: members cut their
 segments at other indexes, and have none of an evicted database. A new object is read back before
@@ -35,7 +35,8 @@ _SHORT: Final = "this node has too little free disk space to rewrite objects of 
 def merge(
     prefix: Prefix, history: str, listing: Listing, planned: Merge, scratch: Path, spare: int
 ) -> None:
-    """Run a merge that was planned over ``listing``."""
+    """Download the segments of a planned merge, upload the merged segment, and delete the objects
+    that it replaces. ``listing`` is the listing of the bucket from which the merge was planned."""
     with _downloaded(prefix, history, listing, planned.sources, scratch, spare) as copy:
         merged = copy.join(planned.sources)
         if merged not in planned.sources:
@@ -46,7 +47,8 @@ def merge(
 def rebase(
     prefix: Prefix, history: str, position: Position, cutoff: int, scratch: Path, spare: int
 ) -> None:
-    """Add a checkpoint of a position; see :meth:`History.compact`."""
+    """Build a checkpoint of ``position`` from the bucket's segments, and upload it, so that
+    segments from before ``cutoff`` (Unix nanoseconds) can expire. See :meth:`History.compact`."""
     listing = prefix.listing(history)
     origin = Origin(history, position)
     needed = Timeline(history, listing).plan(origin).segments

@@ -37,24 +37,26 @@ _KEEP: Final = "Keep all keys in history.secret_file."
 
 
 class Keys(msgspec.Struct, frozen=True):
-    """The ids of one node's keys."""
+    """One node's report of which keys of the history secret it has and uses, by their ids."""
 
     listed: list[str]
-    """The keys of its file, in their order."""
+    """The ids of the keys in the node's ``history.secret_file``, in the file's order."""
     encrypting: Sequence[str]
-    """The keys of its next upload and of those in progress. The list is empty until the node has
-    opened the bucket."""
+    """The ids of the keys that encrypt the node's next upload and its uploads in progress. The list
+    is empty until the node has opened the bucket."""
 
 
 class SecretRotation(Service):
-    """This node's part in a rotation. It must be created before ``bucket`` runs."""
+    """Switches this node to a new key of the history secret, and on one node encrypts the bucket's
+    old objects again. It must be created before ``bucket`` runs, which may reorder the keys."""
 
     def __init__(self, node: LocalNode, bucket: Bucket) -> None:
         self._node = node
         self._bucket = bucket
         self._objects = bucket.objects
         self._secret = bucket.objects.secret
-        """The keys in the order of the file."""
+        """The history secret, with its keys in the order of the file. The first key is the new
+        one."""
         self._query = PeerQuery(node.network, node.peer, "history keys", Keys, self._own_keys)
         self._finding: Finding | None = None
         self._is_complete = False
@@ -95,8 +97,8 @@ class SecretRotation(Service):
             await self._reencrypt()
 
     def _obstacle(self, reports: Mapping[str, Keys]) -> str:
-        """Change to the first key if all nodes have it. Returns why objects of other keys may
-        still appear, or an empty string."""
+        """Switch this node to the new key if all nodes report it as their first. Returns the reason
+        why some node may still encrypt with an old key, or an empty string if none does."""
         if self._node.state.syncing:  # A syncing node may not know all nodes yet.
             return "this node is syncing"
         first = self._secret.id.hex()
@@ -114,8 +116,8 @@ class SecretRotation(Service):
         return ""
 
     async def _reencrypt(self) -> None:
-        """Count the objects of other keys, and replace them. Only a count of zero completes the
-        rotation. Raises ``HistoryError`` and OSError."""
+        """Encrypt again, with the new key, all objects that have an old one. The rotation is
+        complete only when a call finds no such object. Raises ``HistoryError`` and OSError."""
         self._report(_COUNTING, _KEEP)
         counts = {folder: len(await self._outdated(folder)) for folder in await self._folders()}
         remaining = sum(counts.values())
@@ -144,8 +146,8 @@ class SecretRotation(Service):
         self._report(_COUNTING, _KEEP)
 
     async def _folders(self) -> list[str]:
-        """Return all folders of the prefix. The catalog comes first, because a node that restarts
-        begins with its key."""
+        """Return all folders of this cluster's backup, in the order in which to encrypt them again.
+        The catalog comes first, because a node that restarts encrypts with the catalog's key."""
         histories = await thread(self._objects.folders, "db")
         return ["catalog", "journal", "restored", "audit", *(f"db/{name}" for name in histories)]
 

@@ -51,30 +51,34 @@ T = TypeVar("T")
 DIRECTORY: Final = ".bucket"
 """The name of the folder in the data directory that holds the node's own files about the bucket."""
 JOURNAL_S: Final = 600.0
-"""The age at which the journal is compacted. By then the members have uploaded nearly all of it."""
+"""The age in seconds at which a journal object is moved into segments and deleted. By then the
+members have uploaded nearly all of its writes as segments."""
 LATE_S: Final = 30.0
-"""The status warns when a write is so much later than ``history.lag``, or when the lag has been
-unknown for so long."""
+"""The status warns when the backup is behind by more than ``history.lag`` plus this many seconds,
+or when its lag has been unknown for this many seconds."""
 _UPLOADS: Final = 4
 _SWEEP_S: Final = 3600.0
 _OVERDUE: Final = 1.0
-"""A value of ``_Uploaded.expires`` that lies in the past by every clock."""
+"""A value for ``_Uploaded.expires`` that is always in the past, so that every sweep checks the
+history in the bucket again."""
 _POLL_S: Final = 1.0
 _BACKOFF_MAX_S: Final = 30.0
-"""A task that has failed is repeated within this time, however rarely it runs otherwise, because
-the status warns until it has succeeded."""
+"""A background task that has failed is retried within this many seconds, even if it normally runs
+less often, because the status warns until it has succeeded."""
 _REWRITING_REST: Final = 10
-"""A rewriting may download a whole database before it fails for a local reason. It then waits so
-many times as long as it took, up to ``JOURNAL_S``."""
+"""If compacting the bucket's histories fails for a local reason, the next attempt waits this many
+times as long as the failed one took, up to ``JOURNAL_S``. Each attempt may download a whole
+database."""
 _SHOWN: Final = 3
 _RESURVEY_S: Final = 10.0
-"""A survey of a running cluster may find a loss that an upload is about to fix. So a loss counts
-only if a second survey, so much later, finds it too."""
+"""Seconds after which a check of the backup that has found something missing is repeated. The loss
+is reported only if it is found again, because an upload may have been about to fix it."""
 _SURVEY: Final = "survey"
 _REWRITING: Final = "rewriting"
 _TASKS: Final = (_REWRITING, "catalog", "journal", "compaction", "retention", _SURVEY)
 _SPOOLED: Final = 2
-"""A survey copies the journal to the disk, and needs up to so many times its size."""
+"""A check of the backup copies the journal to the disk, and needs free space of up to this many
+times the journal's size in the bucket."""
 _POSITION: Final = re.compile(r"\d+\.\d+")
 
 log = structlog.stdlib.get_logger("bucket")
@@ -82,7 +86,7 @@ log = structlog.stdlib.get_logger("bucket")
 
 @frozen
 class Schedule:
-    """The settings of the section ``history``, in seconds."""
+    """The settings ``history.lag``, ``history.keep`` and ``history.test_every``, in seconds."""
 
     lag: float
     keep: float
@@ -90,44 +94,51 @@ class Schedule:
 
 
 class _Uploaded(msgspec.Struct, array_like=True):
-    """What this node knows of one history in the bucket, so that it need not list it again."""
+    """What this node has uploaded of one history. It is remembered so that the node need not list
+    that history in the bucket again."""
 
     through: Position
     """A position that the bucket can restore."""
     files: str = ""
-    """The digest of this node's segments when it last uploaded all of them."""
+    """A digest of the names of this node's segments at its last complete upload. While it stays the
+    same, there is nothing new to upload."""
     expires: float = 0.0
-    """When the retention window passes the history's newest segment, in Unix seconds, or 0 if it
-    already has. It is :data:`_OVERDUE` if this node has left expired segments in the bucket. The
-    coordinator may never list the history again, so this node then does so in each sweep."""
+    """When the history's newest segment in the bucket expires, in Unix seconds, or 0 if it already
+    had at the last upload. After that time, a sweep checks the history again. It is
+    :data:`_OVERDUE` if this node has left expired segments in the bucket: the coordinator may never
+    list the history again, so this node does so in each sweep."""
 
 
 @define
 class _Due:
-    """An upload that has not succeeded yet. ``since``: Unix seconds."""
+    """A background upload of one history that has not succeeded yet. ``through`` is the position to
+    reach, or None for the newest. ``since`` is when it was first requested, in Unix seconds."""
 
     through: Position | None
     checkpoints: bool
     since: float
     again: bool = False
-    """It was requested again after the running attempt began, which may lack newer segments."""
+    """Whether the upload was requested again during the current attempt. It is then repeated,
+    because that attempt may have missed newer segments."""
 
 
 def place(url: str, cluster: str) -> str:
-    """Return a short id for a cluster's prefix in a bucket. What a node knows about its uploads
-    holds only for the prefix with this id."""
+    """Return a short hash of a bucket's URL and a cluster's id. A node stores its knowledge of
+    earlier uploads under this id, so that it does not apply that knowledge to another bucket."""
     return hashlib.sha256(f"{url}/{cluster}".encode()).hexdigest()[:16]
 
 
 class Bucket(Service):
-    """Keeps the bucket current. It belongs to the node's event loop.
+    """Keeps this node's part of the backup in the bucket up to date. It runs in the node's event
+    loop.
 
     Args:
-        directory: For its own files.
+        directory: The local folder for this service's own files.
         applying: The generation of each database whose log this node applies, by incarnation.
-        spare: Bytes that may be written to the disk.
-        rolled_back: Ends the node, with the evidence that ``witness`` has found.
-        profile: The cluster's present credentials, and this node's settings.
+        spare: Returns the bytes that may be written to the disk.
+        rolled_back: Ends the node if ``witness`` finds that its data directory was rolled back. It
+            gets the evidence as text.
+        profile: Returns the cluster's present credentials, and this node's settings.
         tasks: A nursery that outlives all callers.
     """
 
@@ -160,7 +171,8 @@ class Bucket(Service):
         self._store_checked = False
         self.objects: Final = objects
         self.opened: Final = trio.Event()
-        """Is set once this node may write to the bucket."""
+        """Set once this node has read the bucket's catalog and passed :meth:`check_store`, so that
+        it may write to the bucket."""
         self.source: Final = BucketSource(self._prefix)
         self._journal = Journal(
             state,
@@ -178,25 +190,30 @@ class Bucket(Service):
         self._compared = False
         self._unknown_since: float | None = clock.now()
         self._errors: dict[str, str] = {}
-        """The error of each task whose last attempt has failed. The key of an upload is the id of
-        its history."""
+        """The error message of each background task whose last attempt has failed, by the task's
+        name. For an upload, the key is the id of its history."""
         self._due: dict[str, _Due] = {}
         self._uploaded: dict[str, _Uploaded] = {}
         self._saved = True
         self._stale: set[str] = set()
-        """The histories whose head in the bucket needs expired objects, although this member has
-        uploaded all that it has."""
+        """The histories whose newest position in the bucket still depends on expired segments,
+        although this member has uploaded all that it has. They need a new checkpoint there."""
         self._verified: set[str] = set()
+        """The histories whose uploads were read back from the bucket, so that their local files may
+        be evicted."""
         self._erased: dict[str, bool] = {}
-        """Incarnation → whether this node has finished its erasure."""
+        """For each incarnation that this node has begun to erase from the bucket, whether it has
+        finished."""
         self._skipped_tests: dict[str, str] = {}
-        """Why the last restore test of a database could not be made, by its incarnation."""
+        """For each incarnation whose last restore test could not be completed, the reason."""
         self._failed_tests: dict[str, str] = {}
         self._losses: list[str] = []
-        """What a restore of the whole cluster would report."""
+        """A message for each thing that is missing from the backup, as a restore of the whole
+        cluster would report it. Only losses that two checks in a row have found are listed."""
         self._suspected: set[str] = set()
-        """The losses that the last survey found. Their positions are removed, because those advance
-        between surveys."""
+        """The messages of the losses that the last check of the backup has found, for comparison
+        with the next check. The positions are removed from the texts, because they advance in
+        between."""
         self._tests = 0
         self._tested_at: float | None = None
         self._catalog_read = -math.inf
@@ -223,9 +240,10 @@ class Bucket(Service):
             nursery.start_soon(self._test_restores)
 
     async def check_store(self) -> bool:
-        """Return whether the bucket has shown that this node's data directory has not gone back in
-        time, and end the node if it has. Until then this node neither writes nor deletes an object,
-        because it might use the positions of the backup for other writes (P71)."""
+        """Check against the bucket that this node's data directory was not rolled back to an older
+        copy, and end the node if it was. Returns True if the check has passed, and False if it has
+        failed or could not be made. Until it passes, this node neither writes nor deletes an
+        object, because it might reuse positions of the backup for other writes (P71)."""
         if not self._store_checked:
             try:
                 because = await thread(self._witness.evidence, self._prefix, self._journal.node)
@@ -254,12 +272,15 @@ class Bucket(Service):
             self._uploaded = stored
 
     async def flush(self) -> None:
-        """Send the last writes, before the node stops."""
+        """Upload the newest writes to the journal, and save the list of uploads. This is called
+        before the node stops."""
         if self.opened.is_set():
             await self._journal.flush()
             await self._save()
 
     async def _try(self, what: str, work: Callable[[], object]) -> bool:
+        """Run ``work`` in a thread, and return whether it has succeeded. A failure is shown in the
+        status under the task name ``what``, until a later call succeeds."""
         try:
             await thread(work)
         except (HistoryError, OSError) as error:
@@ -279,6 +300,8 @@ class Bucket(Service):
         return min(usual_s, _BACKOFF_MAX_S) if task in self._errors else usual_s
 
     async def _opened(self) -> None:
+        """Wait for the first attempt to open the bucket, and raise :class:`BucketError` unless it
+        is open."""
         await self._tried.wait()
         if not self.opened.is_set():
             raise BucketError(self._errors.get("catalog", "the bucket has not been read yet"))
@@ -290,7 +313,8 @@ class Bucket(Service):
         return NOTHING if known is None else known.through
 
     def _unknown(self) -> str:
-        """Why the lag is not known, or an empty string."""
+        """Return the reason why this node cannot tell how far the backup is behind, or an empty
+        string if it can."""
         if not self._compared:
             return "this node has not read the bucket since it started"
         if self._state.syncing:
@@ -299,8 +323,9 @@ class Bucket(Service):
 
     @property
     def behind(self) -> float | None:
-        """The age in seconds of the oldest write or change on this node that the bucket is not
-        known to have. None: unknown."""
+        """The lag of the backup: the age in seconds of the oldest write or catalog change on this
+        node that the bucket is not known to have. It is 0 if there is none, and None if the lag is
+        unknown."""
         if self._unknown():
             return None
         due = (upload.since for upload in self._due.values())
@@ -324,27 +349,33 @@ class Bucket(Service):
         }
 
     def problems(self) -> list[Finding]:
-        found = [*self._lag_problems()]
+        findings = [*self._lag_problems()]
         if self._losses:
             more = len(self._losses) - _SHOWN
             listed = "; ".join(self._losses[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
-            then = "The members upload again what they have. Until then a restore would lose data."
+            detail = (
+                "The members upload again what they have. Until then a restore would lose data."
+            )
             summary = f"The backup is incomplete: {listed}"
-            found.append(Finding("critical", "backup-incomplete", summary, then))
+            findings.append(Finding("critical", "backup-incomplete", summary, detail))
         for incarnation, because in [*self._failed_tests.items()][:_SHOWN]:
             if (record := self._state.records.get(incarnation)) is not None:
                 summary = f"{record.creation.app}/{record.creation.name} cannot be restored"
                 summary += f" from the bucket: {because}"
-                found.append(Finding("critical", "restore-test", summary, databases=1))
+                findings.append(Finding("critical", "restore-test", summary, databases=1))
         for incarnation, because in [*self._skipped_tests.items()][:_SHOWN]:
             if (record := self._state.records.get(incarnation)) is not None:
                 summary = f"The restore test of {record.creation.label} was skipped: {because}"
-                then = "It is unknown whether the bucket can restore it. This node tries again."
-                found.append(Finding("warning", "restore-test-skipped", summary, then, databases=1))
+                detail = "It is unknown whether the bucket can restore it. This node tries again."
+                findings.append(
+                    Finding("warning", "restore-test-skipped", summary, detail, databases=1)
+                )
         for because in [*self._prefix.unreadable.values()][:_SHOWN]:
-            then = "A segment is uploaded again if a member has it. Otherwise delete the object."
-            found.append(Finding("warning", "bucket-damaged", f"In the bucket, {because}", then))
-        return found
+            detail = "A segment is uploaded again if a member has it. Otherwise delete the object."
+            findings.append(
+                Finding("warning", "bucket-damaged", f"In the bucket, {because}", detail)
+            )
+        return findings
 
     def _lag_problems(self) -> Iterator[Finding]:
         behind = self.behind
@@ -365,8 +396,9 @@ class Bucket(Service):
     # Uploads.
 
     async def upload(self, action: Upload) -> Position | None:
-        """Run the engine's :class:`protocol.effects.Upload`. Returns the position up to which the
-        bucket has all writes, or None if there were no files to verify."""
+        """Upload the segments of a history that the bucket lacks, for the effect
+        :class:`protocol.effects.Upload`. Returns the position up to which the bucket has all
+        writes, or None if ``action.verify`` is set and this node has no files of the history."""
         history = action.incarnation
         verify = action.verify
         listed = action.listed
@@ -379,8 +411,9 @@ class Bucket(Service):
         return head and max(head, action.through)
 
     def _require(self, history: str, through: Position | None, checkpoints: bool = False) -> None:
-        """Upload a history in the background, retrying until that succeeds. If ``through`` is None,
-        the upload reaches this node's newest position."""
+        """Start a background upload of a history up to the position ``through``, which is retried
+        until it succeeds. If ``through`` is None, the upload reaches this node's newest
+        position."""
         if (due := self._due.get(history)) is not None:
             due.through = due.through and through and max(due.through, through)
             due.checkpoints |= checkpoints
@@ -390,6 +423,8 @@ class Bucket(Service):
             self._tasks.start_soon(self._insist, history)
 
     async def _insist(self, history: str) -> None:
+        """Run the pending upload of a history until it succeeds, or this node has no replica of it
+        any more."""
         due = self._due[history]
         backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
         while history in self._state.replicas:
@@ -413,8 +448,9 @@ class Bucket(Service):
         verify: bool = False,
         listed: bool = False,
     ) -> Position | None:
-        """Upload the segments that the bucket lacks. Returns the position that the bucket is known
-        to reach, or None if there were no files to verify."""
+        """Upload the segments of a history that the bucket lacks. Returns the position that the
+        bucket is known to reach, or None if ``verify`` is set and this node has no files of the
+        history. For ``verify`` and ``listed``, see :class:`protocol.effects.Upload`."""
         await self._opened()
         async with self._locks(history), self._uploads:
             if history not in self._state.records:
@@ -448,6 +484,8 @@ class Bucket(Service):
         cutoff: int,
         bookmarks: list[Position],
     ) -> tuple[_Uploaded | None, Position | None]:
+        """Do the blocking work of :meth:`_upload`. Returns what to remember about the upload, and
+        the newest position that the bucket can restore."""
         prefix = self._prefix
         own = self._histories.history(history)
         known = self._uploaded.get(history)
@@ -484,7 +522,7 @@ class Bucket(Service):
             try:
                 theirs.plan(Origin(history, through))
             except Gap as gap:
-                raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
+                raise Gap(f"neither the bucket nor this member has all writes: {gap}") from None
         reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
         if not checkpoints:
             known = msgspec.structs.replace(known or _Uploaded(reached), through=reached)
@@ -497,7 +535,11 @@ class Bucket(Service):
         if verify:
             self._read_back(
                 history,
-                [position for position in wanted if position == through or _has(ours, position)],
+                [
+                    position
+                    for position in wanted
+                    if position == through or _can_restore(ours, position)
+                ],
             )
         newest = max((segment.time for segment in theirs.segments), default=0)
         expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
@@ -512,26 +554,30 @@ class Bucket(Service):
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
         """Download and authenticate every segment that these positions need (H7). An acknowledged
         put is not enough, because the bucket is about to have the only copy."""
-        found = self._prefix.listing(history)
-        theirs = Timeline(history, found)
+        listing = self._prefix.listing(history)
+        theirs = Timeline(history, listing)
         plans = (theirs.plan(Origin(history, position)) for position in positions)
         for segment in dict.fromkeys(needed for plan in plans for needed in plan.segments):
-            self._prefix.get(found[segment], None)
+            self._prefix.get(listing[segment], None)
 
     async def evict(self, incarnation: str, generation: int) -> bool:
-        """See :class:`protocol.effects.Evict`. The links stay. Returns False if the database is in
-        use again by the time that nothing else works on its files."""
+        """Delete the local segments of a database that was verified to be in the bucket, except for
+        the empty ``link`` segments. This runs the effect :class:`protocol.effects.Evict`. Returns
+        False, and deletes nothing, if the database is in use again or its upload was not
+        verified."""
         history = self._histories.history(incarnation)
 
         def delete() -> bool:
-            found = history.segments()
-            if any(segment.kind == "pin" and segment.generation > generation for segment in found):
+            segments = history.segments()
+            if any(
+                segment.kind == "pin" and segment.generation > generation for segment in segments
+            ):
                 # This member has promised a reconfiguration to keep the segments (H6).
                 return False
-            # Delete superseded replicas first, because only the segments show that an old replica
-            # has nothing else.
+            # Delete the set-aside replicas of earlier generations first, because the segments are
+            # needed to check that history has all of their contents.
             self._histories.archiver.delete_superseded(incarnation, generation)
-            for segment in sorted(found, key=lambda segment: segment.position, reverse=True):
+            for segment in sorted(segments, key=lambda segment: segment.position, reverse=True):
                 if segment.kind != "link":
                     history.file(segment).unlink(missing_ok=True)
             return True
@@ -548,9 +594,10 @@ class Bucket(Service):
     # Compaction (H9).
 
     async def _rewrite_histories(self) -> None:
-        """Compact the histories that have grown by many objects, or that keep expired ones. The
-        first is left to a database's coordinator, but only this member may know of the second. Two
-        nodes at once would only waste requests (H8)."""
+        """Until cancelled, compact the histories in the bucket. One that has grown by many objects
+        is compacted only by the database's coordinator. One that depends on expired objects is
+        compacted by this member, because no other may know of that. If two nodes do it at once,
+        they only waste requests (H8)."""
         growth = self._prefix.growth
         backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
         pause = backoff.next()
@@ -592,7 +639,9 @@ class Bucket(Service):
             return self._histories.retention.window(history)
 
         async def locked(work: Callable[..., T], *arguments: object) -> T:
-            """Run one step. Uploads go on between the steps, and nothing follows an erasure."""
+            """Run one step of the compaction in a thread, under the history's lock, which uploads
+            can take between the steps. Raises :class:`Missing` if the database was dropped or
+            erased, so that no object is written after an erasure."""
             async with self._locks(history):
                 if history in self._erased or history not in self._state.records:
                     raise Missing("the database was dropped")
@@ -627,8 +676,9 @@ class Bucket(Service):
         await locked(thin)
 
     async def reencrypt(self, stored: Stored) -> None:
-        """Replace an object of an older key. This takes the locks of an erasure and of the expiry
-        of a dropped database, so that it never puts back what those have deleted."""
+        """Replace an object that is encrypted with an old key by one with the current key. This
+        takes the same locks as the deletion of a dropped database, so that it never puts back an
+        object that was just deleted."""
         folder, _, rest = stored.name.partition("/")
         scratch = self._directory / rewriting.SCRATCH
         replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._spare())
@@ -662,17 +712,17 @@ class Bucket(Service):
             nonlocal left
             node = self._journal.node
             now = clock.now()
-            found = self._prefix.journal()
+            journal_objects = self._prefix.journal()
             old = [
                 stored
-                for stored in found
+                for stored in journal_objects
                 if now - stored.time > self._age * (2 - stored.stem.endswith(node))
             ]
             self._expire_again(self._prefix.compact(old, self._erased))
             if old or self._prefix.unreadable:
                 # The update also repairs a catalog that was lost.
                 stored.merge(self._prefix.update(known))
-            left = len(old) < len(found) or bool(self._prefix.unreadable)
+            left = len(old) < len(journal_objects) or bool(self._prefix.unreadable)
 
         while True:
             await trio.sleep(self._interval("compaction", self._age / 2))
@@ -687,8 +737,9 @@ class Bucket(Service):
             live = self._node.live()
 
     def _expire_again(self, new: Iterable[Segment]) -> None:
-        """Apply the retention to the histories to which the journal has returned expired writes, as
-        after a long outage. No upload may follow that would delete them. It blocks."""
+        """Delete expired writes that a compaction of the journal has just stored as the segments
+        ``new``, which happens after a long outage. Otherwise they could stay for ever, because no
+        later upload may prune those histories. This blocks."""
         cutoff = self._histories.archiver.cutoff()
         for history in sorted({segment.history for segment in new if segment.time <= cutoff}):
             if history in self._state.records and not self._state.syncing:
@@ -700,8 +751,8 @@ class Bucket(Service):
                     self._stale.add(history)
 
     async def catalog(self, max_age: float) -> Catalog:
-        """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
-        must not change it."""
+        """Return the bucket's catalog, including the changes in the journal. It is read again if
+        the cached one is older than ``max_age`` seconds. The caller must not change it."""
         await self._opened()
         async with self._compacting:
             if (now := trio.current_time()) >= self._catalog_read + max_age:
@@ -710,17 +761,18 @@ class Bucket(Service):
         return self._journal.changes.known
 
     def _read_catalog(self) -> Catalog:
-        found = Catalog()
+        catalog = Catalog()
         for _, entry in self._prefix.batches(self._prefix.journal()):
-            found.merge(entry.catalog)
+            catalog.merge(entry.catalog)
         # Read the catalog after the journal, because the journal is compacted into it. The update
         # also replaces a catalog that is gone.
-        found.merge(self._prefix.update(Catalog()))
-        return found
+        catalog.merge(self._prefix.update(Catalog()))
+        return catalog
 
     async def newest(self, incarnation: str) -> Position | None:
-        """The newest position that the bucket can restore, the journal included. Afterwards
-        :attr:`source` has it. None: there is none."""
+        """Return the newest position of a database that the bucket can restore, or None if there is
+        none. The database's writes in the journal are first moved into segments, so that
+        :attr:`source` can fetch that position."""
 
         def find() -> Position | None:
             self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
@@ -733,13 +785,15 @@ class Bucket(Service):
     # Deleting.
 
     def watch_drops(self, dropped: Collection[str]) -> None:
-        """Have these dropped databases expire in the bucket. The caller keeps the incarnations in
-        ``dropped`` current."""
+        """Register the live collection of the dropped incarnations whose histories this node keeps.
+        Each is recorded as dropped in the bucket's catalog, so that its segments there expire. The
+        caller keeps the collection up to date."""
         self._journal.changes.dropped_here = dropped
 
     async def erase(self, erased: Erased) -> str:
-        """Delete all of a dropped database. Returns why that is not done yet, or "". Every node
-        does this, so the last one also deletes what another had under way."""
+        """Delete all that the bucket has of a dropped database. Returns why that is not done yet,
+        or an empty string if it is. Every node does this, so the last one also deletes what another
+        node was still uploading."""
         incarnation = erased.incarnation
         if self._erased.setdefault(incarnation, False):
             return ""
@@ -751,7 +805,9 @@ class Bucket(Service):
             self._prefix.erase(incarnation)
             for name, because in [*self._prefix.unreadable.items()]:
                 if not name.startswith("db/"):
-                    raise BucketError(f"{because}, and may have some of it: delete that object")
+                    raise BucketError(
+                        f"{because}, and may have rows of this database: delete that object"
+                    )
 
         try:
             await self._opened()
@@ -766,8 +822,9 @@ class Bucket(Service):
         return ""
 
     async def _sweep(self) -> None:
-        """Applies the retention, and uploads what no sleep has: the databases from before there was
-        a bucket, and the base that is left when the window has passed the last write."""
+        """Until cancelled, periodically apply the retention to the bucket, and start the uploads
+        that no hibernation triggers. Those are of databases from before the bucket was configured,
+        and of the full checkpoint that remains when all writes of a database have expired."""
         every = min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
         due = 0.0
         expiry_due = 0.0
@@ -782,23 +839,26 @@ class Bucket(Service):
                 overdue = [
                     key for key, known in self._uploaded.items() if known.expires == _OVERDUE
                 ]
-                for history in dict.fromkeys((*self._own(), *overdue)):
-                    if await thread(self._is_stale, history):
+                for history in dict.fromkeys((*self._coordinated_here(), *overdue)):
+                    if await thread(self._needs_upload, history):
                         self._require(history, None, checkpoints=True)
                 await self._save()
             if not self._state.syncing and trio.current_time() >= expiry_due:
                 await self._expire_dropped()
                 expiry_due = trio.current_time() + self._interval("retention", every)
 
-    def _own(self) -> list[str]:
-        """Return the databases of whose members this node is the coordinator."""
+    def _coordinated_here(self) -> list[str]:
+        """Return the incarnations of this node's replicas for which it does the background jobs,
+        because it is the coordinator among their members."""
         return [
             key
             for key, replica in self._state.replicas.items()
             if self._node.coordinates(replica.record.peers)
         ]
 
-    def _is_stale(self, history: str) -> bool:
+    def _needs_upload(self, history: str) -> bool:
+        """Return whether this node's segments of a history have changed since its last complete
+        upload, or segments in the bucket are due to expire. This blocks."""
         known = self._uploaded.get(history)
         if known is not None and 0 < known.expires < clock.now():
             return True
@@ -845,7 +905,10 @@ class Bucket(Service):
     # Restore tests.
 
     async def _test_restores(self) -> None:
-        """Survey the bucket at the start and before each test, and sooner while it has losses."""
+        """Until cancelled, test the restore of a random database every ``history.test_every``, and
+        repeat the tests that have failed or were skipped. The whole backup is checked for missing
+        objects at the start, before each round of tests, and more often while something seems to be
+        missing."""
         every = self._schedule.test_every or math.inf
         due = trio.current_time() + every
         backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
@@ -863,7 +926,11 @@ class Bucket(Service):
                 # A syncing node coordinates nothing, and would forget the tests that have failed.
                 while self._state.syncing:  # noqa: ASYNC110 (the engine has no callback)
                     await trio.sleep(_POLL_S)
-                own = [incarnation for incarnation in self._own() if incarnation in self._uploaded]
+                own = [
+                    incarnation
+                    for incarnation in self._coordinated_here()
+                    if incarnation in self._uploaded
+                ]
                 for results in (self._failed_tests, self._skipped_tests):
                     for history in results.keys() - own:
                         del results[history]
@@ -877,9 +944,10 @@ class Bucket(Service):
             await trio.sleep_until(min(due, again) if self._suspected else due)
 
     async def _survey(self) -> None:
-        """Compare the bucket's catalog with the directory, and then read the bucket as ``torpor
-        init --from`` does. This node also knows how far it has uploaded, so it notices if the
-        newest objects are gone, which that command cannot."""
+        """Check the whole backup for missing data, and upload again what this node has of that.
+        This compares the catalog with the directory, and reads the bucket as ``torpor init --from``
+        does. Unlike that command, this node knows how far it has uploaded, so it also notices if
+        the newest objects are gone."""
         await self.catalog(0)
         await self._journal.flush()
         self._compared = True
@@ -888,14 +956,14 @@ class Bucket(Service):
             sent[key] = max(
                 sent.get(key, NOTHING), span.sent if span.after < span.sent else NOTHING
             )
-        found = await thread(self._read_survey, self._spare())
-        heads = {origin.history: origin.position for _, origin in found.databases}
+        survey = await thread(self._read_survey, self._spare())
+        heads = {origin.history: origin.position for _, origin in survey.databases}
         incomplete = [
             key for key in self._state.replicas if heads.get(key, NOTHING) < sent.get(key, NOTHING)
         ]
-        losses = found.losses + [
+        losses = survey.losses + [
             f"{database.app}/{database.name} ends at {origin.position}, before its last writes"
-            for database, origin in found.databases
+            for database, origin in survey.databases
             if origin.history in incomplete
         ]
         self._losses = [loss for loss in losses if _POSITION.sub("", loss) in self._suspected]
@@ -907,7 +975,7 @@ class Bucket(Service):
 
     def _read_survey(self, spare: int) -> backup.Survey:
         if _SPOOLED * sum(stored.size for stored in self._prefix.journal()) > spare:
-            raise HistoryError("the disk is too short for a survey of the backup")
+            raise HistoryError("this node has too little free disk space to check the backup")
         scratch = self._directory / _SURVEY
         self._directory.mkdir(mode=0o700, exist_ok=True)
         try:
@@ -948,7 +1016,7 @@ class Bucket(Service):
             self._journal.rewind(history)
 
 
-def _has(timeline: Timeline, position: Position) -> bool:
+def _can_restore(timeline: Timeline, position: Position) -> bool:
     return timeline.holds(Origin(timeline.history, position))
 
 

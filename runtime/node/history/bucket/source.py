@@ -22,8 +22,9 @@ T = TypeVar("T")
 
 
 async def thread(work: Callable[..., T], *arguments: object) -> T:
-    """Run a blocking call. A bucket that hangs must neither take the threads that rqlited's
-    supervision needs, nor delay the node's end."""
+    """Run a blocking call to the bucket in a thread, and return its result. The threads have their
+    own pool, so a hanging bucket cannot take those that supervise rqlited. On cancellation the
+    thread is abandoned, so it cannot delay the node's shutdown."""
     try:
         limiter = _limiter.get()
     except LookupError:
@@ -32,7 +33,8 @@ async def thread(work: Callable[..., T], *arguments: object) -> T:
 
 
 class BucketSource:
-    """See :class:`runtime.node.history.peers.Source`."""
+    """Lists and downloads the segments of histories in the bucket. It implements
+    :class:`runtime.node.history.peers.Source`."""
 
     def __init__(self, prefix: Prefix) -> None:
         self.prefix = prefix
@@ -48,6 +50,7 @@ class BucketSource:
         await thread(self.prefix.get, copies, path)
 
     async def _list(self, history: str) -> Listing:
-        # An object that was unreadable may be the only copy, and an operator may have repaired it.
-        found = self._listings[history] = await thread(self.prefix.listing, history, True)
-        return found
+        # Include objects that were unreadable before, because such an object may be the only copy,
+        # and an operator may have repaired it.
+        listing = self._listings[history] = await thread(self.prefix.listing, history, True)
+        return listing

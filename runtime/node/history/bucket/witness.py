@@ -1,4 +1,4 @@
-"""Makes the bucket a witness of how far this node's data directory has got (P71).
+"""Uses the bucket to detect that this node's data directory was rolled back to an older copy (P71).
 
 A cluster whose disks were all restored from snapshots would use its positions again, for other
 writes, and no peer could notice that. So a node counts its journal objects. The count is on its
@@ -24,7 +24,8 @@ _BYTES: Final = 8
 
 
 class Witness:
-    """Keeps the count on the disk, and compares it with the bucket's. All methods block.
+    """Keeps the *rollback counter* on the disk, which rises with each journal object that this node
+    uploads, and compares it with the highest value in the bucket. All methods block.
 
     Args:
         store: The id of the node's store at this start, or an empty string if it is new.
@@ -36,8 +37,9 @@ class Witness:
         self._name_synced = False
 
     def evidence(self, prefix: Prefix, node: str) -> str:
-        """Return what shows that the data directory has gone back in time, or an empty string.
-        This only reads. ``node`` is this node's name in the journal. Raises ``BucketError`` and
+        """Return a message if the bucket has a higher count of this node's uploads than the disk,
+        which shows that the data directory was rolled back. Otherwise return an empty string.
+        ``node`` is this node's name in the journal. Nothing is written. Raises ``BucketError`` and
         OSError."""
         if not self._store:
             return ""
@@ -47,7 +49,7 @@ class Witness:
         return f"the bucket has this node's upload {count}, and the directory knows of {stored}"
 
     def advance(self) -> int:
-        """Raise the count durably, and return it. Raises OSError."""
+        """Durably increment the counter on the disk, and return its new value. Raises OSError."""
         count = self._read() + 1
         # Write in place, which is atomic within a sector, and needs no space on a full disk.
         descriptor = os.open(self._file, os.O_WRONLY | os.O_CREAT, 0o600)

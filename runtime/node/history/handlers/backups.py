@@ -1,7 +1,7 @@
 """Reports whether the cluster has a backup, and how current it is.
 
-A node without a bucket is a problem until an operator waives the backup. The waiver is a register
-among the limits, so every node stores it, and one that joins learns it.
+The status warns about a node without a bucket until an operator waives the backup. The waiver is
+stored like an application's limit, so every node has it, and one that joins learns it.
 """
 
 from __future__ import annotations
@@ -26,10 +26,13 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service, handles
 
 MISSING: Final = "no-backup"
+"""The kind of the status finding that a node has no bucket."""
 SUPERSEDED: Final = "superseded"
-"""The kinds of findings that every node of a cluster makes alike."""
+"""The kind of the status finding that another cluster was restored from this one's backup. Like
+:data:`MISSING`, it concerns the whole cluster, so all nodes report the same finding."""
 WAIVER: Final = AppLimit(SYSTEM_APP, "backup-waived", 1, "", 1)
-"""The register of a cluster that is founded without the need for a backup."""
+"""The entry among the cluster's limits which records that the operator accepts running without a
+backup. A cluster can be founded with it."""
 _FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
 _POLL_S: Final = 1.0
 
@@ -68,8 +71,8 @@ class Backups(Service):
         return figures | {"backup_missing": len(self.problems())}
 
     async def run(self) -> None:
-        """On a node that has a bucket, withdraw any waiver until cancelled, so that a node without
-        a bucket is reported."""
+        """If this node has a bucket, keep withdrawing any waiver of the backup until cancelled. A
+        cluster in which only some nodes have a bucket is then warned about the others."""
         while self._bucket is not None:
             await trio.sleep(_POLL_S)
             if self._waived:
@@ -79,7 +82,8 @@ class Backups(Service):
         return {"backup": msgspec.to_builtins(await self._of_all_nodes())}
 
     async def _of_all_nodes(self) -> Backup:
-        """What each known node reports."""
+        """Collect the state of the backup from every known node. One that does not respond gets an
+        empty report."""
         reports = await self._reports.send(self._node.live())
         names = self._node.names.shown()
         nodes = [
@@ -90,17 +94,18 @@ class Backups(Service):
         return Backup(self._waived, sorted(nodes, key=lambda node: node.name))
 
     @handles(operations.WAIVE_BACKUP)
-    async def waive(self, given: WaiveBackup) -> dict[str, str]:
-        """Waive the backup, or withdraw the waiver. Raises :class:`Rejected`, for example if a node
-        has a bucket."""
+    async def waive(self, arguments: WaiveBackup) -> dict[str, str]:
+        """Record that the operator accepts running without a backup, which ends the warning, or
+        with ``undo`` withdraw that. Raises :class:`Rejected`, for example if a node has a
+        bucket."""
         with_bucket = [node.name for node in (await self._of_all_nodes()).nodes if node.url]
-        if with_bucket and not given.undo:
+        if with_bucket and not arguments.undo:
             detail = f"{with_bucket[0]} has a bucket: give all nodes the same history.url, or none"
             raise Rejected(detail, "conflict")
-        answer = await self._set(waived=not given.undo)
+        answer = await self._set(waived=not arguments.undo)
         if answer.problem is not None:
             raise Rejected(answer.detail, answer.problem)
-        if given.undo:
+        if arguments.undo:
             return {"detail": "a missing backup is reported again"}
         return {"detail": "this cluster runs without a backup, and no longer reports that"}
 

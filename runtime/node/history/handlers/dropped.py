@@ -49,16 +49,17 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Request, Service, handles
 
 NOTE: Final = "dropped.json"
-"""The name of the note's file in the directory of a history."""
+"""The name of the file, in a dropped database's history directory, that stores its
+:class:`Note`."""
 STAGED_FOR: Final = "imported-into"
-"""A file in the history of a staged import. It holds the internal name of the target database, so
-that an erasure can find the import."""
+"""The name of a file in the temporary history of an import. The file holds the internal name of the
+target database, so that erasing that database also deletes the imported data."""
 _LISTED: Final = 1000
-"""The most notes in one response."""
+"""The maximum number of dropped databases that a node lists in one response."""
 _RETRY_S: Final = 60.0
 _SETTLES_S: Final = 5.0
-"""Seconds for which an undrop waits for the members' notes. Just after a drop, they may still be
-stopping their rqlited."""
+"""Seconds for which an undrop waits until enough members report the dropped database. Just after a
+drop, they may still be stopping their rqlited."""
 _ARCHIVES_S: Final = 600.0
 """Seconds for which an undrop waits while members are still copying their logs into history."""
 _POLL_S: Final = 0.05
@@ -67,7 +68,8 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Note(msgspec.Struct, frozen=True):
-    """What one member knows of a dropped database."""
+    """One member's record of a dropped database: its name, its settings and the end of this
+    member's Raft log. An undrop recreates the database from such notes."""
 
     app: str
     name: str
@@ -83,29 +85,38 @@ class Note(msgspec.Struct, frozen=True):
     sleep_after: int = -1
     expires: int = 0
     origins: tuple[str, ...] = ()
-    """The histories from which it was created, and last restored."""
+    """The ids of the histories from which the database got its contents: at its creation, and at
+    the start of its last generation."""
     complete: bool = False
-    """False if the replica was still being copied: then its log proves nothing."""
+    """Whether this member's Raft log has all that it has acknowledged. It is False if the replica
+    was still being copied from another member, and an undrop then does not count it towards a
+    majority."""
     unstarted: Generation | None = None
-    """The generation, if this member never bootstrapped it."""
+    """The database's last generation if this member never started it, and so has no Raft log of it.
+    Otherwise None."""
     end: LogEnd | None = None
     """The end of this member's log, or None if the log has not been read yet, or is lost."""
     archived: bool = False
-    """History has taken what the replica had, so ``end`` is final."""
+    """Whether the attempt to copy the rest of the replica's Raft log into history has ended, so
+    that ``end`` is final."""
     max_size: Annotated[int, Since(3)] = 0
     """The database's own size limit in bytes, or 0."""
 
 
 Notes = dict[str, Note]
-"""The notes about one database, by peer id."""
+"""All members' notes about one dropped database, by peer id."""
 
 
 def origins_of(record: Record) -> tuple[str, ...]:
+    """Return the ids of the histories from which a database got its contents: at its creation, and
+    at the start of its current generation."""
     return record.creation.origin.history, record.generation.origin.history
 
 
 def newest(notes: Mapping[str, Note]) -> tuple[LogEnd | None, bool]:
-    """The end of the newest log, and whether it is sure to have every acknowledged write."""
+    """Return the end of the newest Raft log among these notes of a dropped database, or None if
+    none has a log. Also return whether a majority of the members has reported a complete log, so
+    that the newest one is sure to have every acknowledged write."""
     members = latest(notes).members
     ends = {peer: note.end for peer, note in notes.items() if note.end is not None}
     counted = sum(peer in ends and notes[peer].complete for peer in members)
@@ -119,7 +130,8 @@ def latest(notes: Mapping[str, Note]) -> Note:
 
 
 class Dropped(Service):
-    """The dropped databases of which this node was a member."""
+    """Keeps the histories of the dropped databases of which this node was a member, and runs the
+    operations that list and undrop them."""
 
     def __init__(
         self, node: LocalNode, directories: Directories, histories: Histories, origins: Origins
@@ -130,13 +142,15 @@ class Dropped(Service):
         self._origins = origins
         self._lock = trio.Lock()
         self._storing = trio.Lock()
-        """Held by :meth:`store_notes`, so that an erasure leaves no note behind."""
+        """Held while :meth:`store_notes` writes a note, so that it cannot write one for a database
+        that :meth:`delete` has just erased."""
         self._added = trio.Event()
-        self._query = PeerQuery(node.network, node.peer, "dropped", list[Note], self._own)
+        self._query = PeerQuery(node.network, node.peer, "dropped", list[Note], self._local_notes)
         self.notes: dict[str, Note] = {}
-        """By incarnation."""
+        """This node's note about each dropped database, by incarnation."""
         self.changes = 0
-        """Rises when a replica has been taken into its history."""
+        """A counter that is incremented whenever a dropped replica's log has been archived, so that
+        other services can poll for changes."""
         self._deleted: set[str] = set()
         for file in directories.histories.glob(f"*/{NOTE}"):
             with suppress(OSError, msgspec.MsgspecError):
@@ -145,10 +159,10 @@ class Dropped(Service):
     # On each member.
 
     async def store_notes(self, steps: Iterable[Effects]) -> None:
-        """Durably write the notes of the drops that these steps complete, before the store forgets
-        their records. Only members that have prepared a drop wait for that, so a node that learns
-        of many missed drops does not stall. A full disk must not prevent a drop, so errors are only
-        logged."""
+        """Durably write a :class:`Note` for each database that these steps of the engine drop,
+        before the node's store deletes its record. This is done only if this member has prepared
+        the drop, so a node that learns of many missed drops does not stall. A full disk must not
+        prevent a drop, so errors are only logged."""
         for action in chain.from_iterable(step.actions for step in steps):
             if not isinstance(action, RemoveReplica) or not action.prepared:
                 continue
@@ -162,12 +176,14 @@ class Dropped(Service):
                     log.warning("drop not noted", database=note.internal, because=str(error))
 
     def take(self, action: RemoveReplica) -> None:
-        """Take a stopped replica that the engine has given up. Unless its database was dropped, it
-        is only set aside. Raises OSError."""
+        """Handle a stopped replica that the engine has removed from this node. If its database was
+        dropped, write a note, and have its log archived in the background. Otherwise only set its
+        directory aside. Raises OSError."""
         key = action.incarnation
         files = self._directories.replica(action.internal, key)
         if (note := self._note(action)) is None:
-            # This runs on the event loop. The database's members have its data.
+            # Do not sync, because this runs on the event loop. That is safe, since the database's
+            # members have its data.
             self._directories.set_aside(files, durable=False)
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
@@ -175,12 +191,13 @@ class Dropped(Service):
         self.notes[key] = note
         self._added.set()
         if not action.prepared:
-            # This runs on the event loop. If the note is lost before `_archive` has synced it, an
-            # undrop needs the members that have prepared the drop.
+            # Do not sync, because this runs on the event loop. If a crash loses the note before
+            # `_archive` has synced it, an undrop relies on the members that have prepared the drop.
             self._write(note, durable=False)
 
     def _note(self, action: RemoveReplica) -> Note | None:
-        """Return the note about a replica that is given up, or None unless it was dropped."""
+        """Return the existing or a new :class:`Note` for a replica that is being removed, or None
+        if its database was not dropped."""
         key = action.incarnation
         record = action.record
         try:
@@ -224,14 +241,14 @@ class Dropped(Service):
             for incarnation in [*self.notes]:
                 async with self._lock:
                     try:
-                        await self._retire(incarnation)
+                        await self._archive_and_delete(incarnation)
                     except (OSError, HistoryError) as error:
                         # The replica's directory stays, so nothing is lost.
                         log.warning("log not archived", incarnation=incarnation, because=str(error))
             with trio.move_on_after(_RETRY_S):
                 await self._added.wait()
 
-    async def _retire(self, incarnation: str) -> None:
+    async def _archive_and_delete(self, incarnation: str) -> None:
         if (note := self.notes.get(incarnation)) is None:
             return
         files = self._directories.replica(note.internal, incarnation)
@@ -286,48 +303,50 @@ class Dropped(Service):
             await self._histories.delete(incarnation)
             self.notes.pop(incarnation, None)
 
-    def _own(self, app: str) -> list[Note]:
-        """Return this node's newest notes about the databases of ``app``, which may also be
-        APP/NAME, or empty for all."""
-        found = [
+    def _local_notes(self, app: str) -> list[Note]:
+        """Return this node's notes about the most recently dropped databases. ``app`` selects them:
+        it is an application, or APP/NAME, or empty for all."""
+        matching = [
             note for note in self.notes.values() if app in ("", note.app, f"{note.app}/{note.name}")
         ]
-        return sorted(found, key=lambda note: note.time)[-_LISTED:]
+        return sorted(matching, key=lambda note: note.time)[-_LISTED:]
 
     # On the node that has the request.
 
     async def everywhere(self, app: str) -> list[Notes]:
-        """The dropped databases that live nodes have, the last one first. ``app`` may be empty, or
-        APP/NAME."""
-        found = defaultdict[str, Notes](dict)
+        """Collect the notes of all live nodes, and return them grouped by dropped database, the
+        most recent drop first. ``app`` is an application, or APP/NAME, or empty for all."""
+        by_incarnation = defaultdict[str, Notes](dict)
         for peer, notes in (await self._query.send(self._node.live(), app)).items():
             for note in notes:
-                found[note.incarnation][peer] = note
-        return sorted(found.values(), key=lambda notes: -latest(notes).time)
+                by_incarnation[note.incarnation][peer] = note
+        return sorted(by_incarnation.values(), key=lambda notes: -latest(notes).time)
 
     @handles(operations.DROPPED)
-    async def listed(self, given: OfApp) -> list[dict[str, str | int]]:
+    async def listed(self, arguments: OfApp) -> list[dict[str, str | int]]:
         return [
             {"app": note.app, "name": note.name, "incarnation": note.incarnation}
             | {"dropped": int(note.time), "size": note.size, "complete": newest(notes)[1]}
-            for notes in await self.everywhere(given.app)
+            for notes in await self.everywhere(arguments.app)
             for note in [latest(notes)]
         ]
 
     @handles(operations.UNDROP)
-    async def undrop(self, given: operations.Undrop, request: Request) -> dict[str, str]:
-        """Bring a dropped database back from the newest log among its members. Raises
-        :class:`Rejected`, for example if most of them are missing and ``force`` is not set."""
-        name = given.into or given.name
-        internal_of(given.app, name)
-        notes = await self._chosen(given)
+    async def undrop(self, arguments: operations.Undrop, request: Request) -> dict[str, str]:
+        """Recreate a dropped database from the newest Raft log among its former members. Raises
+        :class:`Rejected`, for example if no majority of them has its log and ``force`` is not
+        set."""
+        name = arguments.into or arguments.name
+        internal_of(arguments.app, name)
+        notes = await self._notes_to_undrop(arguments)
         end, complete = newest(notes)
         note = latest(notes)
-        if end is None or not (complete or given.force):
+        if end is None or not (complete or arguments.force):
             forced = "; to take the newest copy that is left, force it" if end else ""
             raise Rejected(
-                f"{given.app}/{given.name} may lack writes: most of its {len(note.members)} "
-                f"members are down, or do not have its log. Start those that are down{forced}",
+                f"{arguments.app}/{arguments.name} may lack writes: most of its "
+                f"{len(note.members)} members are down, or do not have its log. "
+                f"Start those that are down{forced}",
                 "unavailable",
             )
         sources = tuple(sorted(notes, key=lambda peer: notes[peer].end != end))
@@ -336,64 +355,75 @@ class Dropped(Service):
         replicas = note.replicas if note.replicas <= len(self._node.live()) else 0
         incarnation, undo = await self._origins.put(
             request,
-            given.app,
+            arguments.app,
             name,
             Contents(origin, sources, size, replicas),
-            replace=given.replace,
+            replace=arguments.replace,
         )
-        detail = f"it is back, as it was at its drop on {_when(note)}"
+        detail = f"it is back, as it was at its drop on {_drop_time(note)}"
         if not undo and (note.sleep_after != -1 or note.max_size):
             answer = await self._node.operate(
                 lambda number: SetPreference(
                     0, number, incarnation, note.sleep_after, 0, max_size=note.max_size
                 )
             )
-            detail += "; repeat its `torpor set`" if answer.problem else ""
+            detail += (
+                "; its settings were not restored, so repeat `torpor set`" if answer.problem else ""
+            )
         if not undo and replicas != note.replicas:
             detail += f"; it had {note.replicas} replicas, for which too few nodes are up"
         detail += "" if complete else "; writes that only the missing members had are lost"
-        detail += f"; to undo this: torpor restore {given.app}/{name} --at {undo}" if undo else ""
+        detail += (
+            f"; to undo this: torpor restore {arguments.app}/{name} --at {undo}" if undo else ""
+        )
         await self._origins.serving.until_served(incarnation, detail, size)
         return {"detail": detail}
 
-    async def _chosen(self, given: operations.Undrop) -> Notes:
-        """Return the notes of the incarnation to undrop. If several of this name were dropped, the
-        caller must name one, unless all the others have been brought back before. Raises
+    async def _notes_to_undrop(self, arguments: operations.Undrop) -> Notes:
+        """Return the members' notes about the dropped database that the request names, waiting a
+        while for missing ones. If several databases of this name were dropped, the request must
+        name an incarnation, unless all but one have been undropped before. Raises
         :class:`Rejected`."""
-        internal = internal_of(given.app, given.name)
+        internal = internal_of(arguments.app, arguments.name)
         began = trio.current_time()
         state = self._node.state
         while True:
-            every = await self.everywhere(f"{given.app}/{given.name}")
-            found = [
-                notes for notes in every if given.incarnation in ("", latest(notes).incarnation)
+            all_dropped = await self.everywhere(f"{arguments.app}/{arguments.name}")
+            candidates = [
+                notes
+                for notes in all_dropped
+                if arguments.incarnation in ("", latest(notes).incarnation)
             ]
-            if not given.incarnation:
-                used = {history for notes in every for history in latest(notes).origins}
+            if not arguments.incarnation:
+                used = {history for notes in all_dropped for history in latest(notes).origins}
                 used.update(*map(origins_of, state.living(internal)))
-                found = [notes for notes in found if latest(notes).incarnation not in used] or found
-            if found and all(newest(notes)[1] for notes in found):
+                candidates = [
+                    notes for notes in candidates if latest(notes).incarnation not in used
+                ] or candidates
+            if candidates and all(newest(notes)[1] for notes in candidates):
                 break
-            archived = all(note.archived for notes in found for note in notes.values())
+            archived = all(note.archived for notes in candidates for note in notes.values())
             if trio.current_time() > began + (_SETTLES_S if archived else _ARCHIVES_S):
                 break
             await trio.sleep(_POLL_S)
-        if not found:
+        if not candidates:
             raise Rejected(
-                f"no live node has a dropped {given.app}/{given.name}; "
+                f"no live node has a dropped {arguments.app}/{arguments.name}; "
                 "see torpor databases --dropped",
                 "no-such-database",
             )
-        if len(found) > 1:
-            raise Rejected(f"name the incarnation that you want: {_choices(found)}", "conflict")
-        return found[0]
+        if len(candidates) > 1:
+            raise Rejected(
+                f"name the incarnation that you want: {_choices(candidates)}", "conflict"
+            )
+        return candidates[0]
 
 
-def _choices(found: Iterable[Notes]) -> str:
+def _choices(candidates: Iterable[Notes]) -> str:
     return ", or ".join(
-        f"{note.incarnation} (dropped {_when(note)})" for note in map(latest, found)
+        f"{note.incarnation} (dropped {_drop_time(note)})" for note in map(latest, candidates)
     )
 
 
-def _when(note: Note) -> str:
+def _drop_time(note: Note) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(note.time))

@@ -29,26 +29,32 @@ from runtime.node.services.service import Erased, Request, Service, handles
 FILE: Final = "erasures.json"
 _REPEAT_S: Final = 2.0
 _WAIT_S: Final = 10.0
-"""How long a request waits for live nodes that report an obstacle. The erasure then goes on."""
+"""Seconds for which an erase request waits for live nodes that report that they cannot finish yet.
+After that it responds, and the erasure continues in the background."""
 _DELETING_S: Final = 300.0
-"""How long it waits for live nodes that are slow to respond, because they delete gigabytes."""
+"""The maximum seconds for which an erase request waits for live nodes that are slow to respond,
+because they are deleting gigabytes."""
 _POLL_S: Final = 0.1
 
 
 class Order(msgspec.Struct, frozen=True):
+    """An instruction to all nodes to delete everything that they have of these dropped incarnations
+    of one database name."""
+
     id: str
     database: str
-    """APP/NAME."""
+    """The database's name, in the form APP/NAME."""
     internal: str
     incarnations: tuple[str, ...]
     before: float
-    """Other incarnations of the name that were dropped before this Unix time are erased too: a
-    node that is down may be the only one that knows them. 0: none."""
+    """If this is not 0, every other incarnation of the name that was dropped before this time (Unix
+    seconds) is erased too. That covers incarnations which only a node that is down knows about."""
 
 
 class Erasures(Service):
-    """Stores the orders to erase databases, repeats them to other nodes, and has every service of
-    this node run them."""
+    """Erases dropped databases throughout the cluster. It stores each :class:`Order`, resends it
+    until all nodes have confirmed it, and on receiving one has every service of this node delete
+    its data."""
 
     def __init__(
         self, node: LocalNode, directories: Directories, histories: Histories, dropped: Dropped
@@ -68,19 +74,23 @@ class Erasures(Service):
         self._erase = PeerQuery(node.network, node.peer, "erase", str, self._on_erase)
 
     @handles(operations.ERASE)
-    async def order(self, given: operations.Erase, request: Request) -> dict[str, Any]:
-        """Erase the dropped databases of a name."""
-        # The members of a database that is dropped here may not have noted that yet.
-        dropped = await self._drop(given, request) if given.drop else []
-        internal = internal_of(given.app, given.name)
-        database = f"{given.app}/{given.name}"
-        notes = [*map(latest, await self._dropped.everywhere(given.app))]
+    async def order(self, arguments: operations.Erase, request: Request) -> dict[str, Any]:
+        """Erase the dropped incarnations of a database name on all nodes and in the bucket, after
+        dropping the current one if ``drop`` is set. The result says whether that is ``done``, and
+        lists the ``forks``, which are not erased."""
+        # Remember the incarnation that this request drops, because its members may not have written
+        # their notes yet.
+        dropped = await self._drop(arguments, request) if arguments.drop else []
+        internal = internal_of(arguments.app, arguments.name)
+        database = f"{arguments.app}/{arguments.name}"
+        notes = [*map(latest, await self._dropped.everywhere(arguments.app))]
         pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
-        # An incarnation is erased only if it is known to belong to this name, whoever names it.
+        # Erase an incarnation only if it is known to belong to this name, so that a caller cannot
+        # erase another database by giving its incarnation.
         known = {note.incarnation for note in notes if note.internal == internal}
         known = known.union(dropped, *(earlier.incarnations for earlier in pending))
-        erased = known & {given.incarnation} if given.incarnation else known
-        before = 0.0 if given.incarnation else clock.now()
+        erased = known & {arguments.incarnation} if arguments.incarnation else known
+        before = 0.0 if arguments.incarnation else clock.now()
         order = Order(randomness.name(), database, internal, tuple(sorted(erased)), before)
         stored = await self._keep.send(self._node.live(), msgspec.json.encode(order).decode())
         if because := stored.get(self._state.config.peer):
@@ -92,11 +102,13 @@ class Erasures(Service):
         children = [(note.incarnation, note.origins, note.name) for note in notes] + [
             (record.incarnation, origins_of(record), record.creation.name)
             for record in self._state.records.values()
-            if record.creation.app == given.app
+            if record.creation.app == arguments.app
         ]
         detail = f"it is erased on all {len(self._state.known)} nodes"
         if waiting:
-            detail = f"it is not erased yet; this goes on by itself: {self._why(waiting)}"
+            detail = (
+                f"it is not erased yet; the nodes keep trying: {self._describe_waiting(waiting)}"
+            )
         elif not erased:
             detail = "no node has a dropped database of this name"
         return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
@@ -116,14 +128,16 @@ class Erasures(Service):
                 return waiting
             await trio.sleep(_POLL_S)
 
-    async def _drop(self, given: operations.Erase, request: Request) -> list[str]:
-        """Drop the database that has the name now, and return a list with its incarnation. The list
-        is empty if it was dropped before."""
+    async def _drop(self, arguments: operations.Erase, request: Request) -> list[str]:
+        """Drop the database that currently has the requested name, and return a list with its
+        incarnation. The list is empty if there is no such database."""
         try:
-            incarnation = self._node.record(given.app, given.name, given.incarnation).incarnation
+            incarnation = self._node.record(
+                arguments.app, arguments.name, arguments.incarnation
+            ).incarnation
         except Rejected:
             return []
-        target = OneDatabase(app=given.app, name=given.name, incarnation=incarnation)
+        target = OneDatabase(app=arguments.app, name=arguments.name, incarnation=incarnation)
         await self._node.call(DROP, target, request)
         return [incarnation]
 
@@ -131,15 +145,18 @@ class Erasures(Service):
         waiting = {order.database: self._waiting(order) for order in self._orders.values()}
         return [
             Finding(
-                "warning", "erasing", f"{name} is not erased yet: {self._why(left)}", databases=1
+                "warning",
+                "erasing",
+                f"{name} is not erased yet: {self._describe_waiting(left)}",
+                databases=1,
             )
             for name, left in waiting.items()
             if left
         ]
 
     async def run(self) -> None:
-        """Repeat each order until all nodes have confirmed it, and then forget it. Runs until
-        cancelled."""
+        """Until cancelled, resend each stored order to the nodes that have not confirmed it, and
+        delete the order once all have."""
         while True:
             await timeouts.sleep_until_poll(_REPEAT_S)
             for order in [] if self._state.syncing else [*self._orders.values()]:
@@ -150,12 +167,14 @@ class Erasures(Service):
             await self._file.store(self._orders)
 
     def _waiting(self, order: Order) -> dict[str, str]:
+        """Return the nodes that have not confirmed the order, each with the reason. Retired nodes
+        are left out."""
         answers = self._answers.get(order.id, {})
         state = self._state
         every = {peer: answers.get(peer, "has not responded") for peer in state.known}
         return {peer: why for peer, why in every.items() if why and peer not in state.retired}
 
-    def _why(self, waiting: dict[str, str]) -> str:
+    def _describe_waiting(self, waiting: dict[str, str]) -> str:
         return ", ".join(
             f"{self._node.names.shown().get(peer, peer)} {why}" for peer, why in waiting.items()
         )
@@ -185,6 +204,8 @@ class Erasures(Service):
         raise AssertionError
 
     async def _erase_here(self, order: Order) -> str:
+        """Delete all that this node has of the order's incarnations. Returns why that is not done
+        yet, or an empty string if it is."""
         state = self._state
         directories = self._directories
         if state.syncing or any(
@@ -207,7 +228,8 @@ class Erasures(Service):
             incarnation for incarnation, at in since.items() if at < order.before
         } - state.records.keys()
         erased = earlier.union(order.incarnations)
-        # The kernel has dated the files by this machine's own clock.
+        # Convert the cluster's time to this machine's own clock, by which the kernel has set the
+        # files' modification times.
         before = order.before and order.before + clock.wall() - clock.now()
         for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
             if file.read_text() == order.internal and file.stat().st_mtime < before:
@@ -225,11 +247,11 @@ class Erasures(Service):
 def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
     """Return the names of the databases that began with the rows of an erased one, directly or
     through other forks."""
-    found = set(erased)
+    reached = set(erased)
     names = set[str]()
     while new := [
-        child for child in children if child[0] not in found and found.intersection(child[1])
+        child for child in children if child[0] not in reached and reached.intersection(child[1])
     ]:
-        found.update(incarnation for incarnation, _, _ in new)
+        reached.update(incarnation for incarnation, _, _ in new)
         names.update(name for _, _, name in new)
     return sorted(names)

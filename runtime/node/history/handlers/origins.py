@@ -1,4 +1,5 @@
-"""Gives a name the contents of an origin: the last step of an import and of an undrop."""
+"""Creates or replaces a database with the contents of a position in some history, its *origin*.
+That is the last step of an import and of an undrop."""
 
 from __future__ import annotations
 
@@ -29,9 +30,11 @@ _POLL_S: Final = 0.05
 
 @frozen
 class Contents:
+    """The data with which a database is to be created or replaced, and where to get it."""
+
     origin: Origin
     sources: tuple[str, ...]
-    """The nodes that have the origin."""
+    """The peer ids of the nodes from which the segments of ``origin`` can be fetched."""
     size: int
     """The size of the database in bytes."""
     replicas: int = 0
@@ -59,39 +62,44 @@ class Origins(Service):
         only: str = "",
         unless_after: Position | None = None,
     ) -> tuple[str, str]:
-        """Create the database, or with ``replace`` restore the one that has the name. The caller
-        then waits with :meth:`Serving.until_served`.
+        """Create the database ``app/name`` with these contents. If it exists and ``replace`` is
+        set, restore it to these contents instead. The caller should then wait with
+        :meth:`Serving.until_served`.
 
         Args:
-            only: Fail unless this incarnation has the name.
-            unless_after: Fail with ``not-empty`` if its log ends after this position.
+            only: If set, fail unless the existing database has this incarnation.
+            unless_after: Fail with ``not-empty`` if the existing database's Raft log ends after
+                this position.
 
         Returns:
             The incarnation, and the position that undoes a restore, which is empty for a creation.
 
         Raises:
-            Rejected: ``not-empty`` if the name is taken, ``quota-reached``, and the engine's.
+            Rejected: ``not-empty`` if the name is taken, ``quota-reached`` if the contents are too
+                large, or an error that the engine reports.
         """
         living = [*self.node.state.living(internal_of(app, name))]
-        there = next((record.incarnation for record in living if record.phase != "quarantined"), "")
-        if only and there != only:
+        existing = next(
+            (record.incarnation for record in living if record.phase != "quarantined"), ""
+        )
+        if only and existing != only:
             raise Rejected(f"{app}/{name} was dropped meanwhile", "conflict")
-        if there and not replace:
+        if existing and not replace:
             raise Rejected(f"{app}/{name} exists: replace it, or use another name", "not-empty")
-        if (room := self.room(app, there)) is not None and contents.size > room:
+        if (room := self.room(app, existing)) is not None and contents.size > room:
             detail = f"it has {contents.size} bytes, and {app} has room for {max(0, room)} more"
             raise Rejected(detail, "quota-reached")
-        if 0 < (limit := quotas.of_database(self.node.state, there)) < contents.size:
+        if 0 < (limit := quotas.of_database(self.node.state, existing)) < contents.size:
             detail = f"it has {contents.size} bytes, and {app}/{name} may have {limit}"
             raise Rejected(detail, "quota-reached")
         origin = contents.origin
         sources = contents.sources
-        if there:
-            await self.serving.before_restore(request, there, origin, sources, contents.size)
-            receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)
+        if existing:
+            await self.serving.before_restore(request, existing, origin, sources, contents.size)
+            receipt = await restore(self.node, existing, origin, sources, unless_after=unless_after)
             if overtaken(unless_after, receipt.undo):
                 raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
-            return there, str(receipt.undo)
+            return existing, str(receipt.undo)
         with self.serving.step(f"{app}/{name}", "copying it to its members"):
             answer = await self.node.operate(
                 lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
@@ -103,20 +111,21 @@ class Origins(Service):
         return answer.detail, ""
 
     @handles(operations.CREATE_NEW)
-    async def create(self, given: OneDatabase, request: Request) -> dict[str, str]:
-        """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
-        whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""
+    async def create(self, arguments: OneDatabase, request: Request) -> dict[str, str]:
+        """Create an empty database, and return its incarnation as ``id``. If several requests
+        create the same name at once, even by a fork or an import, only one succeeds. Raises
+        :class:`Rejected`, for example with ``exists``."""
         until = trio.current_time() + _BUSY_S
         while True:
             try:
                 contents = Contents(EMPTY, (), size=1)
                 incarnation, _ = await self.put(
-                    request, given.app, given.name, contents, replace=False
+                    request, arguments.app, arguments.name, contents, replace=False
                 )
                 return {"id": incarnation}
             except Rejected as rejected:
                 if rejected.problem == "not-empty":
-                    detail = f"database with name {given.name} already exists"
+                    detail = f"database with name {arguments.name} already exists"
                     raise Rejected(detail, "exists") from None
                 if rejected.problem != "busy" or trio.current_time() > until:
                     raise
@@ -133,7 +142,8 @@ def internal_of(app: str, name: str) -> str:
 
 @contextmanager
 def explained() -> Generator[None]:
-    """Turn the errors of a history and of the disk into :class:`Rejected`."""
+    """Convert a :class:`HistoryError` or an OSError in the block into :class:`Rejected` with the
+    problem ``storage-failed``."""
     try:
         yield
     except (HistoryError, OSError) as error:

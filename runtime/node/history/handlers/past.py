@@ -1,7 +1,9 @@
-"""The node's side of history: its log, bookmarks, forks, restores and files of past states.
+"""Handles the requests about a database's past: listing its writes, bookmarks, forks, restores, and
+building the file of an earlier state.
 
-A request names a point in the past as people do. It is resolved to a position here, and checked
-against the history, before the engine sees it. So a point that is not in history changes nothing.
+A request names a point in the past by a position, a time, a duration or a bookmark. That is
+resolved to a position here, and checked against the history, before the engine sees it. So a point
+that is not in history changes nothing.
 
 This is also where forks expire, because the engine has no wall clock.
 """
@@ -44,23 +46,25 @@ from runtime.node.services.service import Erased, Request, Service, handles
 from torpor import units
 
 DIRECTORY: Final = ".past"
-"""The folder in the data directory for files on their way to a gateway worker. It is emptied at
-each start."""
+"""The folder in the data directory where files of past states are built, until a gateway worker
+takes them. It is emptied at each start."""
 EXPIRY: Final = Identity("ttl", "", "operator")
-"""Who drops an expired fork, in the audit log."""
+"""The identity under which the audit log records the drop of a fork whose time to live has run
+out."""
 LONGEST_TTL_S: Final = 365 * 86400.0
 _TICK_S: Final = 2.0
 _HANDOVER_S: Final = 60.0
-"""Seconds after which a file that was made for a worker is deleted. A worker takes its file at
-once, so by then it has ended or given up."""
+"""Seconds after which the file of a past state is deleted if no gateway worker has taken it. A
+worker takes its file at once, so by then the worker has exited or given up."""
 _DROPS: Final = 32
-"""Expired forks that one node drops at a time."""
+"""The maximum number of expired forks that one node drops concurrently."""
 _POLL_S: Final = 0.005
 _ROUNDING_NS: Final = 1_000
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _POSITION: Final = re.compile(r"[0-9]{1,15}\.[0-9]{1,15}")
 _UNIX_TIME: Final = re.compile(r"[0-9]{10}(\.[0-9]{1,9})?")
-"""No database reaches a generation of ten digits, so this is no position."""
+"""Matches a time in Unix seconds. With a fraction it looks like a position, but it cannot be one,
+because no database reaches a generation of ten digits."""
 _BOOKMARK: Final = re.compile(rf"[A-Za-z][A-Za-z0-9._-]{{0,{limits.BOOKMARK_NAME - 1}}}")
 _FORMS: Final = (
     "give a position (3.1042), a duration ago (10m), a time with its zone (2026-01-31T12:00:00Z) "
@@ -73,8 +77,9 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Past(Service):
-    """Runs the operations on a database's past. ``fits_again`` returns whether this node's quota
-    has room for a copy of a database."""
+    """Handles the requests for a database's history, bookmarks, forks and restores, and drops
+    expired forks. ``fits_again(incarnation)`` returns whether the application's quota on this node
+    has room for a copy of that database."""
 
     def __init__(
         self,
@@ -91,20 +96,24 @@ class Past(Service):
         self._serving = serving
         self._directory = node.data_dir / DIRECTORY
         self._handed: dict[Path, float] = {}
-        """The files that workers were given → when they are deleted, by trio's clock."""
+        """For each file that was built for a gateway worker, the time on trio's clock at which it
+        is deleted."""
         self._expiries: list[tuple[int, str]] | None = None
-        """A heap of the forks that expire, by their Unix time. It is made at the first tick, and
-        may have duplicates and forks that were dropped."""
+        """A heap with the expiry time (Unix seconds) and the incarnation of each fork that has one.
+        It is None until the first check, and may contain duplicates and forks that were already
+        dropped."""
         self._due: set[str] = set()
         self._expiring: set[str] = set()
         node.on_record.append(self._note_expiry)
-        self._spread = PeerQuery(node.network, node.peer, "bookmark", bool, self._knows)
+        self._spread = PeerQuery(node.network, node.peer, "bookmark", bool, self._wait_for_bookmark)
         self._room = PeerQuery(node.network, node.peer, "fork room", bool, fits_again)
 
     # Points in the past.
 
     async def _position(self, record: Record, at: str, before: str = "") -> Position:
-        """The position that ``at`` names, or the one before the write at ``before``."""
+        """Resolve ``at``, which is ``now``, a position, a bookmark, a duration ago or a time, to a
+        position that history has. If ``before`` is given, return the position just before that one
+        instead. Raises :class:`Rejected`."""
         resolve = self._histories.resolve
         incarnation = record.incarnation
         with explained():
@@ -122,31 +131,33 @@ class Past(Service):
             return await resolve(incarnation, time=moment(at, clock.now_ns()))
 
     @handles(operations.RESOLVE)
-    async def resolve(self, given: operations.Resolve, request: Request) -> operations.Resolved:
-        if given.before and given.at != NOW:
+    async def resolve(self, arguments: operations.Resolve, request: Request) -> operations.Resolved:
+        if arguments.before and arguments.at != NOW:
             raise Rejected("give either at or before", "bad-request")
         record = request.record
-        position = await self._position(record, given.at, given.before)
+        position = await self._position(record, arguments.at, arguments.before)
         return operations.Resolved(record.incarnation, str(position))
 
     @handles(operations.PRESENT)
-    async def present(self, _given: Named, request: Request) -> operations.Resolved:
+    async def present(self, _arguments: Named, request: Request) -> operations.Resolved:
         incarnation = request.record.incarnation
         with explained():
             position = await self._histories.resolve(incarnation, wake=False)
         return operations.Resolved(incarnation, str(position))
 
     @handles(operations.HISTORY)
-    async def history(self, given: operations.Search, request: Request) -> operations.HistoryPage:
-        before = parse_position(given.cursor, "cursor") if given.cursor else None
+    async def history(
+        self, arguments: operations.Search, request: Request
+    ) -> operations.HistoryPage:
+        before = parse_position(arguments.cursor, "cursor") if arguments.cursor else None
         with explained():
             page = await self._histories.entries(
                 request.record.incarnation,
-                grep=given.grep,
-                table=given.table,
-                min_rows=given.min_rows,
+                grep=arguments.grep,
+                table=arguments.table,
+                min_rows=arguments.min_rows,
                 before=before,
-                limit=min(given.limit, PAGE),
+                limit=min(arguments.limit, PAGE),
             )
         entries = [
             operations.HistoryEntry(
@@ -163,10 +174,10 @@ class Past(Service):
 
     @handles(operations.MATERIALIZE)
     async def materialize(
-        self, given: operations.Materialize, request: Request
+        self, arguments: operations.Materialize, request: Request
     ) -> operations.PastFile:
         record = request.record
-        position = await self._position(record, given.at)
+        position = await self._position(record, arguments.at)
         path = self._directory / "files" / f"{record.incarnation}.{randomness.name()}"
         try:
             with explained():
@@ -177,7 +188,8 @@ class Past(Service):
         return operations.PastFile(str(path.absolute()))
 
     async def erase(self, erased: Erased) -> str:
-        """Delete the files of a database that no worker has taken. Raises OSError."""
+        """Delete the files of past states of an erased database that no gateway worker has taken
+        yet. Raises OSError."""
         for path in await threads.run(matching, self._directory, f"files/{erased.incarnation}.*"):
             await threads.run(partial(path.unlink, missing_ok=True))
         return ""
@@ -185,52 +197,56 @@ class Past(Service):
     # Bookmarks.
 
     @handles(operations.BOOKMARKS)
-    def bookmarks(self, _given: Named, request: Request) -> operations.Bookmarks:
+    def bookmarks(self, _arguments: Named, request: Request) -> operations.Bookmarks:
         bookmarked = request.record.bookmarked
         return operations.Bookmarks({name: str(at) for name, at in bookmarked.items()})
 
     @handles(operations.SET_BOOKMARK)
     async def bookmark(
-        self, given: operations.SetBookmark, request: Request
+        self, arguments: operations.SetBookmark, request: Request
     ) -> operations.Resolved:
         record = request.record
-        if given.name == NOW or not _BOOKMARK.fullmatch(given.name):
+        if arguments.name == NOW or not _BOOKMARK.fullmatch(arguments.name):
             raise Rejected(
                 f"a bookmark's name begins with a letter, has at most {limits.BOOKMARK_NAME} "
                 f"letters, digits, dots, - and _, and is not {NOW!r}",
                 "bad-request",
             )
-        position = await self._position(record, given.at)
+        position = await self._position(record, arguments.at)
         with explained():
             await self._histories.archive_everywhere(record.incarnation)
-        await self._set(record.incarnation, given.name, position)
+        await self._set(record.incarnation, arguments.name, position)
         return _audited(request, operations.Resolved(record.incarnation, str(position)))
 
     @handles(operations.DELETE_BOOKMARK)
     async def delete_bookmark(
-        self, given: operations.DeleteBookmark, request: Request
+        self, arguments: operations.DeleteBookmark, request: Request
     ) -> operations.Resolved:
         record = request.record
-        position = _bookmarked(record, given.name)
-        await self._set(record.incarnation, given.name, None)
+        position = _bookmarked(record, arguments.name)
+        await self._set(record.incarnation, arguments.name, None)
         return _audited(request, operations.Resolved(record.incarnation, str(position)))
 
     async def _set(self, incarnation: str, name: str, position: Position | None) -> None:
         """Set a bookmark, or delete it if ``position`` is None. This also waits for the live nodes,
         so that the client's next request finds the change on any of them."""
         await self._node.command(lambda number: SetBookmark(0, number, incarnation, name, position))
-        change = self._change(incarnation, name)
+        change = self._bookmark_version(incarnation, name)
         await self._spread.send(self._node.live(), f"{incarnation} {name} {change}")
 
-    def _change(self, incarnation: str, name: str) -> int:
+    def _bookmark_version(self, incarnation: str, name: str) -> int:
+        """Return the change counter of a bookmark in this node's record of the database, or 0 if
+        the record has no such bookmark."""
         record = self._state.records.get(incarnation)
         bookmarks = record.bookmarks if record else ()
         return max((bookmark.change for bookmark in bookmarks if bookmark.name == name), default=0)
 
-    async def _knows(self, subject: str) -> bool:
+    async def _wait_for_bookmark(self, subject: str) -> bool:
+        """Wait briefly until this node has learned of a change to a bookmark, and return whether it
+        has. ``subject`` has the incarnation, the bookmark's name and its change counter."""
         with suppress(ValueError), trio.move_on_after(WITHIN):
             incarnation, name, change = subject.split()
-            while self._change(incarnation, name) < int(change):  # noqa: ASYNC110 (the engine's state)
+            while self._bookmark_version(incarnation, name) < int(change):  # noqa: ASYNC110 (the engine's state)
                 await trio.sleep(_POLL_S)
             return True
         return False
@@ -238,18 +254,24 @@ class Past(Service):
     # Forks and restores.
 
     @handles(operations.FORK)
-    async def fork(self, given: operations.Fork, request: Request) -> operations.Forked:
+    async def fork(self, arguments: operations.Fork, request: Request) -> operations.Forked:
         """Create a new database from a point in this one's history. The source's members are
         preferred as the fork's members, since they only need to make hard links."""
         record = request.record
         scope = request.caller.scope
-        if given.at != NOW and scope not in ("admin", "operator"):
-            detail = f"this key is for scope {scope}; the past has deleted rows, and needs admin"
+        if arguments.at != NOW and scope not in ("admin", "operator"):
+            detail = (
+                f"this key has the scope {scope}, but a fork of the past needs admin, "
+                "because it may contain deleted rows"
+            )
             raise Rejected(detail, "forbidden")
-        ttl_s = units.seconds(given.ttl) if isinstance(given.ttl, str) else given.ttl
-        if given.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
-            raise Rejected("ttl is 1 s to 365 days: seconds, or a duration as 1h", "bad-request")
-        origin = Origin(record.incarnation, await self._position(record, given.at))
+        ttl_s = units.seconds(arguments.ttl) if isinstance(arguments.ttl, str) else arguments.ttl
+        if arguments.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
+            raise Rejected(
+                "ttl must be from 1 s to 365 days, in seconds or as a duration such as 1h",
+                "bad-request",
+            )
+        origin = Origin(record.incarnation, await self._position(record, arguments.at))
         app = record.creation.app
         sources = self._histories.members(record.incarnation)
         # Each node counts its own replicas, and this one may have none of them.
@@ -259,24 +281,28 @@ class Past(Service):
             raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
         expires = math.ceil(clock.latest() + ttl_s) if ttl_s else 0
         incarnation = await self._node.command(
-            lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
+            lambda number: CreateFrom(
+                0, number, app, arguments.name, origin, sources, expires=expires
+            )
         )
-        forked = operations.Forked(given.name, incarnation, str(origin.position), expires or None)
+        forked = operations.Forked(
+            arguments.name, incarnation, str(origin.position), expires or None
+        )
         _audited(request, forked)
-        await self._serving.until_served(incarnation, f"the fork {given.name} is created")
+        await self._serving.until_served(incarnation, f"the fork {arguments.name} is created")
         return forked
 
     @handles(operations.RESTORE)
-    async def restore(self, given: operations.Restore, request: Request) -> operations.Restored:
-        """Restore a database to a point in its history. A repeated request is answered from its
-        receipt before its point is resolved, because by now ``10m`` or a bookmark may mean another
-        position."""
-        if bool(given.at) == bool(given.before) or given.at == NOW:
+    async def restore(self, arguments: operations.Restore, request: Request) -> operations.Restored:
+        """Restore a database to a point in its history. If the request repeats an earlier one with
+        the same idempotency key, the earlier result is returned. That is checked before the point
+        is resolved, because by now ``10m`` or a bookmark may mean another position."""
+        if bool(arguments.at) == bool(arguments.before) or arguments.at == NOW:
             raise Rejected("give either at or before, with a point in the past", "bad-request")
         record = request.record
         incarnation = request.record.incarnation
         client = _digest(request.idempotency_key or randomness.name(32))
-        key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
+        key = f"{client}/{_digest(f'{arguments.at}/{arguments.before}')}"
         used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
         if used and key not in used:
             raise Rejected(
@@ -284,7 +310,9 @@ class Past(Service):
             )
         size = 0
         if (receipt := record.receipt(key)) is None:
-            origin = Origin(incarnation, await self._position(record, given.at, given.before))
+            origin = Origin(
+                incarnation, await self._position(record, arguments.at, arguments.before)
+            )
             size = await self._serving.before_restore(request, incarnation, origin, key=key)
             receipt = await restore(self._node, incarnation, origin, key=key)
         restored = operations.Restored(str(receipt.restored), str(receipt.undo), bool(used))
@@ -296,7 +324,8 @@ class Past(Service):
     # Expiry.
 
     async def run(self) -> None:
-        """Until cancelled, drop expired forks, and delete the files that no worker has taken."""
+        """Until cancelled, drop expired forks, and delete the files of past states that no gateway
+        worker has taken."""
         await threads.run(shutil.rmtree, self._directory, True)
         async with trio.open_nursery() as nursery:
             while True:
@@ -315,7 +344,8 @@ class Past(Service):
             heapq.heappush(self._expiries, (record.creation.expires, incarnation))
 
     def _expired(self) -> Iterable[Record]:
-        """Return the next few expired forks of whose members this node is the coordinator."""
+        """Return the next few expired forks that this node should drop, because it is the
+        coordinator among their members."""
         records = self._state.records
         if self._expiries is None:
             self._expiries = []
@@ -366,17 +396,19 @@ def _audited(request: Request, result: _Result) -> _Result:
 
 
 def moment(text: str, now: int) -> int:
-    """The time that a duration before ``now``, Unix seconds or an ISO 8601 time with a zone
-    name, in Unix ns.
+    """Parse a point in time, and return it in Unix nanoseconds. ``text`` is a duration before
+    ``now`` (Unix nanoseconds) such as ``10m``, a time in Unix seconds, or an ISO 8601 time with a
+    zone.
 
     Raises:
-        Rejected: It is neither, or it is in the future.
+        Rejected: The text has none of these forms, or the time is in the future.
     """
     if not _UNIX_TIME.fullmatch(text) and (ago := units.seconds(text)) is not None:
         return now - round(min(ago, now / 1e9 - 1) * 1e9)
     try:
         if _UNIX_TIME.fullmatch(text):
-            # The time of a history's entry has lost its nanoseconds, and must still include it.
+            # The times that `torpor history` returns have lost their nanoseconds. Round up, so that
+            # such a time still includes the write that it came from.
             at = round(float(text) * 1e6) * 1000 + _ROUNDING_NS
         else:
             at = (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1) * 1000
@@ -395,7 +427,7 @@ def _digest(text: str) -> str:
 
 def parse_position(text: str, what: str) -> Position:
     if not _POSITION.fullmatch(text):
-        raise Rejected(f"{what} is a position from the history, such as 3.1042", "bad-request")
+        raise Rejected(f"{what} must be a position from the history, such as 3.1042", "bad-request")
     return Position.parse(text)
 
 
@@ -410,7 +442,8 @@ def _bookmarked(record: Record, name: str) -> Position:
 
 @contextmanager
 def explained() -> Generator[None]:
-    """Turn the errors of a history into those of a request."""
+    """Convert a :class:`HistoryError` or an OSError in the block into :class:`Rejected`, with the
+    problem type that the client should see."""
     try:
         yield
     except errors.Gap as error:

@@ -55,13 +55,13 @@ log = structlog.stdlib.get_logger("bucket")
 
 @frozen
 class Request:
-    """What the operator wants restored.
+    """The operator's options for restoring a cluster from a backup.
 
     Attributes:
-        source: The old cluster's prefix.
-        at: The time to restore, in Unix nanoseconds. None: the newest write.
-        partial: Go on although the backup is incomplete.
-        advance: Is called with 1 for each step of the work.
+        source: The old cluster's objects in the bucket.
+        at: The time to restore, in Unix nanoseconds, or None for the newest write.
+        partial: Whether to restore what is there even if the backup is incomplete.
+        advance: A progress callback, which is called with 1 for each step of the work.
     """
 
     source: Prefix
@@ -72,7 +72,8 @@ class Request:
 
 @frozen
 class Successor:
-    """The new cluster. ``prefix`` is None if it has no bucket."""
+    """The settings of the new cluster into which a backup is restored. ``founder`` is the peer id
+    of its first node. ``prefix`` is its place in a bucket, or None if it has no bucket."""
 
     founder: str
     replication_factor: int
@@ -81,8 +82,9 @@ class Successor:
 
 @frozen
 class Prepared:
-    """The result of :func:`prepare`. ``report`` has lines for the operator. ``profile`` is None if
-    the backup has none."""
+    """The result of :func:`prepare`. ``founding`` has the databases, API keys and limits that the
+    new cluster starts with. ``profile`` has the old cluster's credentials and settings, or is None
+    if the backup lacks them. ``report`` has lines to show to the operator."""
 
     founding: Founding
     profile: Profile | None
@@ -92,7 +94,8 @@ class Prepared:
 def prepare(
     data_dir: Path, request: Request, settle: Callable[[Profile | None], Successor]
 ) -> Prepared:
-    """Copy a backup, for the cluster that is about to be founded in ``data_dir``.
+    """Copy the histories in a backup for the new cluster that is about to be founded in
+    ``data_dir``, and return the state with which to found it.
 
     Args:
         settle: Gets the old cluster's profile, and decides the settings of the new one.
@@ -150,8 +153,9 @@ def _listed(items: list[str]) -> str:
 
 
 def _clear(target: Prefix, source: Prefix) -> None:
-    """Delete what an attempt that was cut off has copied. A data directory that has kept an earlier
-    cluster's secret leads to that cluster's prefix, which must stay as it is."""
+    """Delete the histories that an interrupted restore has copied to ``target``. Raises
+    :class:`BucketError` instead if ``target`` is an existing cluster's backup, which happens if the
+    data directory still has that cluster's secret."""
     objects = target.objects
     if objects.cluster == source.objects.cluster or objects.list("catalog"):
         raise BucketError(
@@ -189,15 +193,17 @@ def _report(
 
 
 class Placement(Service):
-    """Gives members to the databases of a restored cluster."""
+    """Assigns members to the databases of a cluster that was restored from a backup, which start
+    without any."""
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
         self._placed = 0
 
     async def run(self) -> None:
-        """Every node runs this, and it returns when no database is left. All progress is in the
-        directory, so a restart only continues the work."""
+        """Assign members to this node's share of the databases that have none, and return when all
+        databases have members. Every node runs this. The progress is stored in the cluster's
+        directory, so the work continues after a restart."""
         node = self._node
         state = self._node.state
         while not state.store or state.syncing or _unplaced(state):
@@ -209,7 +215,8 @@ class Placement(Service):
                 for record in _unplaced(state)
                 if orders.recoverer(state, record) == node.peer
             ]
-            # Clients wait until the migration sets can be read, so those are taken first.
+            # Clients wait until the migration sets can be read. So their databases go to the end of
+            # the list, from which `_place` takes first.
             queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
             async with trio.open_nursery() as nursery:
                 for _ in range(_RECOVERIES):
@@ -237,12 +244,13 @@ def _unplaced(state: NodeState) -> list[Record]:
 
 
 class Successors(Service):
-    """Warns a cluster that has come back after it was restored elsewhere. Clients trust both, and
-    each of the two keeps the writes that reach it. ``objects``: this cluster's prefix."""
+    """Warns if another cluster was restored from this cluster's backup while this one still runs.
+    Clients trust both, and each keeps only the writes that reach it. ``objects`` are this cluster's
+    objects in the bucket."""
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects
-        self._found: list[str] = []
+        self._successors: list[str] = []
 
     async def run(self) -> None:
         """Check the bucket periodically for clusters that were restored from this one, until
@@ -250,7 +258,7 @@ class Successors(Service):
         while True:
             # Errors are ignored here, because the uploads already report a failing bucket.
             with suppress(BucketError):
-                self._found = await thread(backup.successors, self._objects)
+                self._successors = await thread(backup.successors, self._objects)
             await trio.sleep(_SUCCESSORS_S)
 
     def problems(self) -> list[Finding]:
@@ -262,5 +270,5 @@ class Successors(Service):
                 "Stop the nodes of one of the two. If that restore was a rehearsal, delete "
                 f"{self._objects.url}/{cluster}.",
             )
-            for cluster in self._found
+            for cluster in self._successors
         ]

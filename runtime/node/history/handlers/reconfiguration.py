@@ -24,11 +24,12 @@ async def restore(
     key: str = "",
     unless_after: Position | None = None,
 ) -> Receipt:
-    """Give a database the contents of ``origin``, in a new generation (H4).
+    """Replace a database's contents by those at ``origin``, by starting a new generation (H4).
+    Returns the receipt, which has the restored position and the one that undoes the restore.
 
     Args:
         sources: Nodes that have the origin's history, besides the database's members.
-        key: An idempotency key. If a recent restore had it, that one's receipt is returned.
+        key: An idempotency key. If a recent restore had the same key, its receipt is returned.
         unless_after: See :class:`protocol.inputs.Restore`.
 
     Raises:
@@ -49,11 +50,12 @@ async def recover(
     bucket: Position | None = None,
     record: Record | None = None,
 ) -> tuple[Receipt, str]:
-    """Continue a database without its majority, from the newest copy that is left (P68).
+    """Restart a database that has lost its majority, from the newest copy that is left (P68).
 
     Args:
         bucket: The newest position that the bucket can restore.
-        record: The bucket's, if this node has none. ``exists`` is raised if its name is taken.
+        record: The database's record from the bucket, if this node has none. The recovery is
+            rejected with ``exists`` if another database has its name.
 
     Returns:
         The receipt, and a sentence that says what may be lost.
@@ -68,8 +70,8 @@ async def recover(
 
 
 def _new_key() -> str:
-    """Return a random idempotency key. Every order needs one, because the engine repeats its own
-    requests."""
+    """Return a random idempotency key. Every restore or recovery needs one, because the engine
+    resends its requests to other nodes."""
     return randomness.name()
 
 

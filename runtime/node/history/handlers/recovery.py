@@ -43,35 +43,41 @@ class Recovery(Service):
         self._node = node
         self._state = node.state
         self._bucket = bucket
-        self._lacking = PeerQuery(node.network, node.peer, "lacking", list[str], self._own)
+        self._lacking = PeerQuery(node.network, node.peer, "lacking", list[str], self._lacking_here)
 
     @handles(operations.RECOVER)
-    async def recover(self, given: operations.Recover) -> list[Recovered]:
+    async def recover(self, arguments: operations.Recover) -> list[Recovered]:
         """Recover one database, or all that need it. Raises :class:`Rejected`, except that with
         ``all`` the failure of a single database is reported in its result."""
-        if given.all == bool(given.name):
+        if arguments.all == bool(arguments.name):
             raise Rejected("give either a name, or all", "bad-request")
-        catalog = await self._catalog(given)
-        records = self._chosen(given)
-        missed = self._missed(given, catalog)
-        if not (given.all or records or missed):
-            raise Rejected(f"no database {given.app}/{given.name} is known", "no-such-database")
-        lost = await self._lost(records) if given.all or given.dry_run or missed else []
+        catalog = await self._catalog(arguments)
+        records = self._requested_records(arguments)
+        missed = self._only_in_bucket(arguments, catalog)
+        if not (arguments.all or records or missed):
+            raise Rejected(
+                f"no database {arguments.app}/{arguments.name} is known", "no-such-database"
+            )
+        lost = (
+            await self._without_quorum(records)
+            if arguments.all or arguments.dry_run or missed
+            else []
+        )
         lost += [(record, "only the bucket has it") for record in missed]
-        if given.dry_run:
+        if arguments.dry_run:
             return [
                 _result(record, False, _DROPPED if record.incarnation in catalog.dropped else why)
                 for record, why in lost
             ]
-        if not given.all:
-            return [await self._one(lost[0][0] if lost else records[0], given, catalog)]
+        if not arguments.all:
+            return [await self._recover_one(lost[0][0] if lost else records[0], arguments, catalog)]
         results: list[Recovered] = []
         waiting = iter(lost)
 
         async def work() -> None:
             for record, _ in waiting:
                 try:
-                    results.append(await self._one(record, given, catalog))
+                    results.append(await self._recover_one(record, arguments, catalog))
                 except Rejected as rejected:
                     detail = with_names(str(rejected), self._node.names.shown())
                     results.append(_result(record, False, detail))
@@ -81,39 +87,43 @@ class Recovery(Service):
                 nursery.start_soon(work)
         return sorted(results, key=lambda result: (result.app, result.name))
 
-    def _chosen(self, given: operations.Recover) -> list[Record]:
+    def _requested_records(self, arguments: operations.Recover) -> list[Record]:
         state = self._state
-        if given.all:
+        if arguments.all:
             return [
                 record
                 for record in state.records.values()
-                if given.app in ("", record.creation.app)
+                if arguments.app in ("", record.creation.app)
                 and record.phase in ("active", "hibernating")
             ]
-        found = state.living(internal_of(given.app, given.name))
-        return sorted(found, key=lambda record: record.phase == "quarantined")[:1]
+        living = state.living(internal_of(arguments.app, arguments.name))
+        return sorted(living, key=lambda record: record.phase == "quarantined")[:1]
 
-    async def _catalog(self, given: operations.Recover) -> Catalog:
-        if self._bucket is None or given.without_bucket:
+    async def _catalog(self, arguments: operations.Recover) -> Catalog:
+        if self._bucket is None or arguments.without_bucket:
             return Catalog()
         with _needing_bucket():
-            return await self._bucket.catalog(0 if given.all or given.dry_run else _CATALOG_S)
+            return await self._bucket.catalog(
+                0 if arguments.all or arguments.dry_run else _CATALOG_S
+            )
 
-    def _missed(self, given: operations.Recover, catalog: Catalog) -> list[Record]:
-        """The databases in the bucket of which this node has never heard."""
+    def _only_in_bucket(self, arguments: operations.Recover, catalog: Catalog) -> list[Record]:
+        """Return the records of the requested databases that are in the bucket's catalog, but that
+        this node knows neither as existing nor as dropped."""
         return [
             database.latest
             for key, database in sorted(catalog.databases.items())
             if key not in self._state.records
             and not directory.dropped(self._state, key)
             and database.record.phase != "quarantined"
-            and given.app in ("", database.app)
-            and given.name in ("", database.name)
+            and arguments.app in ("", database.app)
+            and arguments.name in ("", database.name)
         ]
 
-    async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
-        """Return the databases that lack a quorum of members which have their data or may come
-        back, each with a sentence that says how many replicas are left."""
+    async def _without_quorum(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
+        """Return those of these databases that have lost their quorum for good, because too many
+        members are retired or have lost their data. Each comes with a sentence that says how many
+        replicas are left."""
         lost: list[tuple[Record, str]] = []
         for at in range(0, len(records), PAGE):
             page = records[at : at + PAGE]
@@ -127,8 +137,10 @@ class Recovery(Service):
                     lost.append((record, f"{left} of its {len(record.peers)} replicas are left"))
         return sorted(lost, key=lambda item: item[0].creation.internal)
 
-    def _own(self, incarnations: str) -> list[str]:
-        """Return the incarnations of which this node has lost the data, or its promises (P62)."""
+    def _lacking_here(self, incarnations: str) -> list[str]:
+        """Return those of the space-separated ``incarnations`` for which this node cannot count as
+        a member: it has no replica, or has lost the replica's data or the promises that it made
+        (P62). A syncing node returns none."""
         state = self._state
         lacking = advice.lacking(self._state)
         if state.syncing:
@@ -141,14 +153,16 @@ class Recovery(Service):
             or incarnation not in state.replicas
         ]
 
-    async def _one(self, record: Record, given: operations.Recover, catalog: Catalog) -> Recovered:
+    async def _recover_one(
+        self, record: Record, arguments: operations.Recover, catalog: Catalog
+    ) -> Recovered:
         key = record.incarnation
         name = record.creation.label
         # The bucket lists this database as dropped, so after a recovery it would have no backup.
         if key in catalog.dropped:
             raise Rejected(f"{_DROPPED}; finish that with torpor drop {name}", "conflict")
         newest = None
-        if self._bucket is not None and not given.without_bucket:
+        if self._bucket is not None and not arguments.without_bucket:
             with _needing_bucket():
                 newest = await self._bucket.newest(key)
         missed = None if key in self._state.records else record

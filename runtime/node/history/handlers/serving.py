@@ -28,18 +28,22 @@ from runtime.node.services.service import Request, Service, handles
 
 _POLL_S: Final = 0.25
 _WAKES: Final = 3
-"""How often a wake is requested. A start that has timed out gets more time in the next try."""
+"""The number of attempts to wake a database. A start that has timed out gets more time in the next
+attempt."""
 _WAKE_PAUSE_S: Final = 1.0
 
 
 class Serving(Service):
-    """Runs on the node that has the request, which need not be a member."""
+    """Has the members of a large database build its file, and then wakes it, so that it answers
+    queries when an import, fork, restore or undrop returns. This runs on the node that received the
+    request, which need not be a member."""
 
     def __init__(self, node: LocalNode, builds: Prebuilds) -> None:
         self._node = node
         self._orders = builds.orders
         self._doing: dict[str, str] = {}
-        """The present step of each of this node's requests, by APP/NAME."""
+        """For each database, by APP/NAME, a description of what this node's request for it is doing
+        now, for progress displays."""
         self._progress = PeerQuery(
             node.network, node.peer, "progress", str, lambda label: self._doing.get(label, "")
         )
@@ -53,16 +57,17 @@ class Serving(Service):
         size: int = 0,
         key: str = "",
     ) -> int:
-        """Have the members prebuild the origin of a restore, while the database still serves. A
-        prebuild that fails is no error, because a restore must also work on a disk without room.
+        """Have the members build the file of a large database at ``origin`` ahead of its restore,
+        while the database still serves. A failed build is no error, because a restore must also
+        work on a nearly full disk.
 
         Args:
             sources: Nodes that have the origin's history, besides the members.
-            size: The origin's bytes, if the caller knows them.
+            size: The database's size in bytes at the origin, if the caller knows it.
             key: The restore's idempotency key. A repetition with it is not another restore.
 
         Returns:
-            The largest estimate of those bytes, for :meth:`until_served`.
+            The largest estimate of that size, for :meth:`until_served`.
 
         Raises:
             Rejected: Meanwhile the client has left, its key has ended, or another restore has taken
@@ -89,11 +94,12 @@ class Serving(Service):
         return size
 
     async def until_served(self, incarnation: str, done: str, size: int = 0) -> None:
-        """Return when a database that was just created or restored serves, or has been dropped.
+        """If a database that was just created or restored is large, have its files built, wake it,
+        and return when it serves. Return without that if it is small or has been dropped.
 
         Args:
             done: A clause that says what has happened, for the error.
-            size: Its bytes, if the caller knows them.
+            size: The database's size in bytes, if the caller knows it.
 
         Raises:
             Rejected: ``may-have-committed`` if it does not wake, or is new and does not fit. That
@@ -127,8 +133,9 @@ class Serving(Service):
     async def _prebuild(
         self, record: Record, generation: Generation, sources: tuple[str, ...], size: int
     ) -> tuple[int, int]:
-        """Wait until a majority of the members has ended its prebuilds, or all that take part. A
-        member of an earlier release never responds, so it takes no part.
+        """Request the live members to build the initial file of ``generation``, and wait until a
+        majority, or all that respond, have finished or given up. A member of an earlier release
+        never responds, and is not waited for.
 
         Returns:
             The largest estimate of the size, at once if that is small, and the number of members
@@ -155,7 +162,8 @@ class Serving(Service):
 
     @contextmanager
     def step(self, label: str, doing: str) -> Generator[None]:
-        """Report what a request is ``doing`` while the block runs. ``label`` is APP/NAME."""
+        """While the block runs, report the text ``doing`` as the progress of the request for the
+        database ``label``, which is APP/NAME."""
         self._doing[label] = doing
         try:
             yield
@@ -163,7 +171,9 @@ class Serving(Service):
             self._doing.pop(label, None)
 
     @handles(operations.PROGRESS)
-    async def progress(self, given: OneDatabase) -> operations.Doing:
-        """All nodes are queried, because a load balancer may have sent the request to any."""
-        steps = await self._progress.send(self._node.live(), f"{given.app}/{given.name}")
+    async def progress(self, arguments: OneDatabase) -> operations.Doing:
+        """Return what a running import, fork, restore or undrop of this database is doing now, or
+        an empty text if there is none. All live nodes are queried, because a load balancer may have
+        sent that request to any of them."""
+        steps = await self._progress.send(self._node.live(), f"{arguments.app}/{arguments.name}")
         return operations.Doing(next(filter(None, steps.values()), ""))

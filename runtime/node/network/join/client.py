@@ -33,15 +33,17 @@ class NotYet(NotJoined):
 
 
 def request(url: str, token: Token) -> tuple[Welcome, str]:
-    """Prove ``token`` to the node at ``url``, once it has shown the CA that the token pins.
-    A preshared token pins none, so only the node's proof of that token identifies the cluster.
+    """Request the cluster's secrets and settings from the node at ``url``. The proof of ``token``
+    is sent only after that node has shown the certificate authority that the token pins. A
+    preshared token pins none, so only the node's proof of that token identifies the cluster.
 
     Returns:
-        Its response, and the address from which this machine has reached it.
+        The node's response, and this machine's own address on the connection to it.
 
     Raises:
-        NotJoined: Also if this release does not fit the cluster, or if this machine cannot reach
-            that node's port for other nodes.
+        NotJoined: The node is not reachable, is not of the token's cluster, or rejects the token.
+            It is also raised if this release does not fit the cluster, or if this machine cannot
+            reach that node's libp2p port.
     """
     host, port = address(url)
     try:
@@ -51,7 +53,7 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
                 f"{url} is not a node of the token's cluster: its CA has the hash {shown[:16]}…, "
                 f"and the token pins {token.ca_hash[:16]}…; {_WHICH_URL}"
             )
-        welcome, own = _exchange(url, host, port, authority, token)
+        welcome, own_host = _exchange(url, host, port, authority, token)
     except ssl.SSLCertVerificationError as error:
         raise NotJoined(
             f"{url} cannot prove that it is a node of the token's cluster "
@@ -67,7 +69,7 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
     if mismatch := versions.mismatch(versions.Versions(__version__), welcome.versions):
         raise NotJoined(mismatch)
     _check_reachable(welcome.peers)
-    return welcome, own
+    return welcome, own_host
 
 
 def address(url: str) -> tuple[str, int]:
@@ -90,7 +92,7 @@ def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> t
         connection.connect()
         assert isinstance(connection.sock, ssl.SSLSocket)
         certificate = connection.sock.getpeercert(binary_form=True) or b""
-        own = connection.sock.getsockname()[0]
+        own_host = connection.sock.getsockname()[0]
         connection.request("POST", f"{PATH}/{token.expires}/{token.request_proof(certificate)}")
         response = connection.getresponse()
         body = response.read(_BODY_BYTES)
@@ -107,9 +109,12 @@ def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> t
             f"{_WHICH_URL}"
         )
     try:
-        return msgspec.json.decode(body, type=Welcome), own
+        return msgspec.json.decode(body, type=Welcome), own_host
     except msgspec.MsgspecError as error:
-        raise NotJoined(f"{url} is not understood ({error}); install its version") from None
+        raise NotJoined(
+            f"the response of {url} is not understood ({error}); install the release of Torpor "
+            "that it runs"
+        ) from None
 
 
 def _check_reachable(peers: list[str]) -> None:

@@ -1,9 +1,9 @@
 """Decides which of several machines founds the cluster, if all run the same ``torpor init``.
 
 A machine that does not respond may have the cluster, so silence never permits founding. Instead,
-each machine that has no cluster says so on its port for joining while it waits. The first machine
-of the list founds a cluster once all others say that. So after the loss of its disk it waits for
-one of them, and joins.
+each machine that has no cluster announces that on its join port while it waits. The first machine
+of the list founds a cluster only once all others announce it. So if the first machine loses its
+disk later, it joins the others again instead of founding a second cluster.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from runtime.node.network.join.client import NotJoined, NotYet
 from runtime.node.network.join.server import Welcome
 from runtime.node.network.join.tokens import Token
 
-_EMPTY: Final = b"torpor: this machine has no cluster yet\n"
-"""A waiting machine sends this to whoever connects. A node sends nothing before a TLS handshake."""
+_NO_CLUSTER: Final = b"torpor: this machine has no cluster yet\n"
+"""A machine that has no cluster yet sends these bytes to whoever connects to its join port. That
+tells it apart from a running node, which sends nothing before the TLS handshake."""
 _POLL_S: Final = 1.0
 
 
@@ -32,14 +33,15 @@ def find_cluster(
     """Wait until a machine admits this one, or until this one may found the cluster.
 
     Args:
-        urls: The URLs for joining of all machines, in the same order on each.
+        urls: The join URLs of all machines, in the same order on each.
         token: Their preshared token.
         host: The name or address that this machine has in ``urls``.
         listen: This machine's ``node.join_listen``.
         report: Is called with a line for the operator whenever the reason for waiting changes.
 
     Returns:
-        The URL and the response of the machine that has admitted this one, or None to found.
+        The URL and the response of the machine that has admitted this one, or None if this machine
+        has to found the cluster.
 
     Raises:
         NotJoined: A machine has rejected this one, or the arguments are wrong.
@@ -53,7 +55,7 @@ def find_cluster(
         while True:
             obstacles: list[str] = []
             for url in others:
-                if not _is_empty(url):
+                if not _has_no_cluster(url):
                     try:
                         return url, client.request(url, token)[0]
                     except NotYet as error:
@@ -67,9 +69,9 @@ def find_cluster(
             time.sleep(_POLL_S)
 
 
-def _is_empty(url: str) -> bool:
+def _has_no_cluster(url: str) -> bool:
     with suppress(OSError), socket.create_connection(client.address(url), _POLL_S) as connection:
-        return connection.recv(len(_EMPTY)) == _EMPTY
+        return connection.recv(len(_NO_CLUSTER)) == _NO_CLUSTER
     return False
 
 
@@ -88,7 +90,7 @@ def _announcing(listen: Address) -> Generator[None]:
             while True:
                 connection, _ = listener.accept()
                 with connection, suppress(OSError):
-                    connection.sendall(_EMPTY)
+                    connection.sendall(_NO_CLUSTER)
 
     thread = threading.Thread(target=serve, daemon=True)
     with listener:

@@ -45,25 +45,29 @@ log = structlog.stdlib.get_logger("join")
 
 
 class Welcome(msgspec.Struct, frozen=True):
-    """All that a new node needs."""
+    """The response to a machine with a valid join token. It has the secrets, addresses and settings
+    with which that machine sets up its node."""
 
     secret: bytes
-    """The file ``identity/cluster.secret``."""
+    """The contents of the file ``identity/cluster.secret``."""
     peers: list[str]
     """The multiaddrs of the responding node."""
     settings: list[str]
     """The settings that all nodes should share, in the form that ``--set`` takes."""
     history_secret: bytes
-    """The keys of the history secret, joined. It is empty if the cluster has no bucket."""
+    """The keys that encrypt the cluster's backup, concatenated. It is empty if the cluster has no
+    bucket."""
     versions: Versions
-    """The versions of the responding node. Later releases may only add fields to this message."""
+    """The release and the protocol versions of the responding node. Later releases may only add
+    fields to this message, so that any joining machine can read this one."""
 
 
 def invitation(
     ca: ClusterCa, secret: bytes, at: Address, lifetime_s: float = LIFETIME_S
 ) -> dict[str, Any]:
-    """A new token under the cluster's current ``secret``: its ``token``, the ``url`` of ``at``,
-    when it ``expires`` (Unix seconds), and the ``command`` with which a machine joins."""
+    """Issue a join token from the cluster's current ``secret``. The result has the ``token``, the
+    ``url`` of the join port ``at``, the time at which the token ``expires`` (Unix seconds), and the
+    ``command`` with which a machine joins."""
     token = Token.issue(secret, ca.hash, round(clock.now() + lifetime_s))
     url = f"https://{at}"
     command = f"torpor join {url} --token {token.text}"
@@ -71,14 +75,15 @@ def invitation(
 
 
 def instructions(
-    settings: Settings, ca: ClusterCa, made: dict[str, Any] | None, gateway: Address
+    settings: Settings, ca: ClusterCa, issued: dict[str, Any] | None, gateway: Address
 ) -> str:
-    """Return the instructions that ``torpor init`` prints. ``made`` is an :func:`invitation`, or
-    None if machines cannot join. ``gateway`` is the address at which clients reach this node."""
+    """Return the instructions that ``torpor init`` prints. ``issued`` is the result of
+    :func:`invitation`, or None if machines cannot join. ``gateway`` is the address at which clients
+    reach this node."""
     text = ""
-    if made is not None:
-        text += f"\nTo add a machine, run this on it before {_utc(made['expires'])}:\n\n"
-        text += f"  {made['command']}\n"
+    if issued is not None:
+        text += f"\nTo add a machine, run this on it before {_utc(issued['expires'])}:\n\n"
+        text += f"  {issued['command']}\n"
     if settings.gateway.uses_cluster_ca:
         text += "\nTo log in from elsewhere, with a key from `torpor key create`:\n\n"
         text += f"  torpor login https://{gateway} --ca-hash sha256:{ca.hash}\n"
@@ -86,7 +91,8 @@ def instructions(
 
 
 class JoinServer:
-    """The listener of one node.
+    """Serves one node's join port, and sends a :class:`Welcome` to each machine that proves a valid
+    token.
 
     Args:
         listener: The bound socket, which this object closes.
@@ -95,7 +101,7 @@ class JoinServer:
         secret: Returns the cluster's current secret.
         welcome: Returns what a new node gets; None while this node is syncing, since it may have
             missed a rotation that has ended the token.
-        admitted: Is called with the address of each machine that gets it.
+        admitted: Is called with the address of each machine that is sent a welcome.
         preshared: Returns the preshared token that is valid now, if any.
     """
 
@@ -118,7 +124,8 @@ class JoinServer:
         self._preshared = preshared
 
     def invitation(self, lifetime_s: float = LIFETIME_S) -> dict[str, Any]:
-        """See :func:`invitation`."""
+        """Issue a token with which a machine can join through this node. The result is that of the
+        function :func:`invitation`."""
         return invitation(self._ca, self._secret(), self._address, lifetime_s)
 
     async def run(self) -> None:
@@ -163,14 +170,14 @@ class JoinServer:
         await stream.aclose()
 
     def _respond(self, head: bytes, certificate: bytes, host: str) -> bytes:
-        if (found := _REQUEST.match(head)) is None:
+        if (request_line := _REQUEST.match(head)) is None:
             return _response(HTTPStatus.NOT_FOUND, b"this port is only for `torpor join`")
-        expires = int(found[1])
+        expires = int(request_line[1])
         token = (
             Token.issue(self._secret(), self._ca.hash, expires) if expires else self._preshared()
         )
         if token is None or not hmac.compare_digest(
-            token.request_proof(certificate).encode(), found[2]
+            token.request_proof(certificate).encode(), request_line[2]
         ):
             reason = "the token is wrong, or older than the last rotation of the cluster's secret"
         elif not token.is_preshared and token.expires <= clock.now():

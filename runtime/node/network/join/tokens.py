@@ -30,8 +30,9 @@ later tokens."""
 _FORM: Final = re.compile(r"torpor_join_([0-9a-f]{64})_([0-9]{1,12})_([0-9a-f]{32})")
 
 _PRESHARED: Final = re.compile(r"(?!torpor_)[!-~]{32,256}")
-"""A preshared token is long, because a machine that poses as a node can try guesses offline. It
-cannot be confused with an API key, or with a token that was cut off."""
+"""The form of a token that the operator chooses. It must be long, because a machine that poses as a
+node can try guesses offline. It must not begin with ``torpor_``, so that an API key or a truncated
+join token is not mistaken for one."""
 PRESHARED_FORM: Final = "at least 32 random characters, as from `openssl rand -hex 32`"
 _FILE: Final = "join.token"
 
@@ -55,8 +56,8 @@ class Token:
         if _PRESHARED.fullmatch(text.strip()):
             secret = hashlib.sha256(b"torpor preshared token\0" + text.strip().encode()).digest()
             return cls("", 0, secret[:16])
-        found = _FORM.fullmatch(text.strip())
-        return None if found is None else cls(found[1], int(found[2]), bytes.fromhex(found[3]))
+        match = _FORM.fullmatch(text.strip())
+        return None if match is None else cls(match[1], int(match[2]), bytes.fromhex(match[3]))
 
     @property
     def is_preshared(self) -> bool:
@@ -79,9 +80,10 @@ class Token:
 def keep(data_dir: Path, token: Token, cluster_secret: bytes) -> None:
     """Have the node accept a preshared token, in place of any earlier one. Raises OSError.
 
-    The token is bound to the cluster's secret of the time when the node first got it. A container
-    repeats its command, and a deployment may be rolled back. Neither may let a retired machine back
-    in after a rotation."""
+    The token is bound to the cluster secret that was current when the node first got the token, and
+    is valid only until that secret is rotated. Storing it again does not renew it. Otherwise a
+    container that repeats its command, or a deployment that is rolled back, would let a retired
+    machine back in after a rotation."""
     bindings = _read(data_dir)
     binding = bindings.pop(token.secret, hmac.digest(cluster_secret, token.secret, "sha256"))
     bindings[token.secret] = binding
@@ -99,8 +101,9 @@ def kept(data_dir: Path, cluster_secret: bytes) -> Token | None:
 
 
 def _read(data_dir: Path) -> dict[bytes, bytes]:
-    """Return the binding of each token that the node has had, by its secret, with the newest
-    last."""
+    """Read all preshared tokens that this node has had, with the newest last. The result maps each
+    token's secret to its *binding*, an HMAC under the cluster secret that was current when the
+    token was first stored."""
     try:
         words = [*map(bytes.fromhex, (data_dir / DIRECTORY / _FILE).read_text("ascii").split())]
         return dict(zip(words[::2], words[1::2], strict=True))

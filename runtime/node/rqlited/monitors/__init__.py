@@ -6,6 +6,6 @@ and other programs. ``scrub``: wrong pages of hibernating replicas. ``replicatio
 get no entries. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check
 until cancelled.
 
-A round takes its processes from a worklist, which leaves out the paused ones
-(:mod:`runtime.node.rqlited.worklists`). If it reads files or sends requests for each, it goes
-through ``pacing``."""
+In each round of checks, a monitor takes the processes from a worklist, which leaves out the paused
+ones (:mod:`runtime.node.rqlited.worklists`). A monitor that reads files or sends requests for each
+process uses ``pacing`` to limit how many it checks at once."""

@@ -4,7 +4,7 @@ A limit must end a process, never a statement (P37): a statement that fails on o
 diverge, whereas a killed process replays its log and misses nothing.
 
 One transaction can take gigabytes of disk. So when space is short, the processes that took it are
-killed first and their files removed, while the others keep serving. If there are none, all
+killed first and their files removed, while the others keep serving. If no process is to blame, all
 replicas of replicated databases are killed before the disk is full
 (:mod:`runtime.common.machine.reserve`).
 
@@ -27,7 +27,8 @@ INTERVAL_S: Final = 0.25
 """Seconds between two checks. A transaction can write half a gigabyte in this time, so the disk
 reserve must be larger than that."""
 GROWTH: Final = 1.5
-"""A process may always have this many times the memory that it has when it is ready."""
+"""A process may use this many times the memory that it had when it became ready, even if that
+exceeds ``max_memory``."""
 REPORT_CHANGE: Final = 1 / 32
 """The engine is notified when free space has changed by this fraction."""
 
@@ -87,9 +88,9 @@ class BoundsMonitor:
         self._report_space(bool(shortage))
         # A paused replica would write as soon as it is resumed, so a shortage concerns all.
         for run in self._supervisor.running() if shortage else runs:
-            need = shortage and self._reserve.critical(run.spec.incarnation)
-            if need and run.spec.replicated:
-                run.abort("disk", need)
+            disk_error = shortage and self._reserve.critical(run.spec.incarnation)
+            if disk_error and run.spec.replicated:
+                run.abort("disk", disk_error)
             elif run.ready and not run.paused:
                 self._limit_memory(run)
 
@@ -97,8 +98,8 @@ class BoundsMonitor:
         """Report the free space to the engine if it has changed notably. Twice the size of the
         write-ahead logs counts as used already, because the next snapshot writes their contents
         twice more."""
-        due = 2 * sum(self._wal_bytes.values())
-        spare = max(0, self._reserve.spare() - due)
+        needed_by_snapshots = 2 * sum(self._wal_bytes.values())
+        spare = max(0, self._reserve.spare() - needed_by_snapshots)
         reported = self._reported
         stored = self._stored()
         exhausted = short and self._reserve.exhausted()
@@ -122,10 +123,12 @@ class BoundsMonitor:
             if run.spec.replicated and not self._reserve.is_needed_by(run.spec.incarnation)
             if (taken := run.files.wal_bytes) >= self._reserve.wanted // 2
         }
-        living = [run for run in hogs if not run.killed]
-        for run in living:
+        not_yet_killed = [run for run in hogs if not run.killed]
+        for run in not_yet_killed:
             run.abort("disk", f"its write-ahead log took {hogs[run] >> 20} MiB; {shortage}")
-        return bool(living) or any(not self._reserve.critical(run.spec.incarnation) for run in hogs)
+        return bool(not_yet_killed) or any(
+            not self._reserve.critical(run.spec.incarnation) for run in hogs
+        )
 
     def _limit_memory(self, run: Run) -> None:
         assert run.process is not None

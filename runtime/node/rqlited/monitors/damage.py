@@ -1,7 +1,7 @@
 """Repairs a running replica that has missed a batch, or has a damaged page.
 
 The gateway reports what its sandboxes find. Nobody reads a follower, so this monitor also compares
-each running replica with its log (:meth:`Run.verify`), and checks its head. It
+each running replica with its log (:meth:`Run.verify`), and checks that its file can be read. It
 also verifies the snapshots that are suspect.
 
 rqlited builds its database file from its snapshot and its log at each start, and the snapshot is
@@ -33,15 +33,18 @@ from runtime.node.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 RESTART_S: Final = 30.0
-"""A replica is restarted at most this often. Its intact pages are served in between."""
+"""A damaged replica is restarted at most once in this many seconds. In between, it goes on serving
+the pages that are intact."""
 REBUILD_S: Final = 120.0
-"""A replica is rebuilt at most this often, since the member that it is copied from may be damaged
-too."""
+"""A damaged replica is rebuilt from the other members at most once in this many seconds, since the
+member that it is copied from may be damaged too."""
 MEMORY_S: Final = 3600.0
-"""Damage counts as found again for this long after a restart."""
+"""If a replica is found damaged again within this many seconds of a restart for damage, that
+restart has not helped, and the replica is rebuilt from the other members."""
 INCOMPARABLE_S: Final = 5.0
-"""A replica is restarted if no comparison with its log has been possible for so long, because it
-can confirm no write meanwhile. rqlited itself replaces its files within milliseconds."""
+"""A replica is restarted if its file could not be compared with its Raft log for this many seconds,
+because it can confirm no write meanwhile. When rqlited itself replaces its files, that takes only
+milliseconds."""
 
 
 class DamageMonitor:
@@ -52,9 +55,11 @@ class DamageMonitor:
         """The time of each replica's last rebuild on trio's clock, by incarnation. ``_restarted``
         has the same for restarts."""
         self._intact: dict[Run, WalState | None] = {}
-        """The state of each run's write-ahead log at its last good check."""
+        """The size and modification time that each run's write-ahead log had at the last check that
+        found no damage."""
         self._incomparable: dict[Run, float] = {}
-        """Since when no comparison of each run has been possible, by :func:`timeouts.now`."""
+        """For each run whose file cannot be compared with its Raft log, the time of the first
+        failed attempt, on the clock of :func:`timeouts.now`."""
         self._due = trio.Event()
         self._worklist = supervisor.worklists.create(self._forget)
         self._snapshot_worklist = supervisor.worklists.create()
@@ -83,13 +88,15 @@ class DamageMonitor:
         await visit(self._snapshot_worklist.take(), self._verify_snapshot, at_once=1)
 
     async def _verify_snapshot(self, run: Run) -> None:
-        """Kill an rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The
-        next start replaces the snapshot."""
+        """Verify the run's snapshot if it is marked as suspect. If it is damaged, kill rqlited, so
+        that it cannot send the snapshot to another member. The next start replaces the snapshot."""
         try:
             if run.files.suspect.exists():
                 self._snapshot_worklist.keep(run)
                 async with run.snapshot_lock:
-                    if not run.killed:  # Otherwise a sync may have failed.
+                    # Skip a run that has been killed, because the reason may be a failed sync of
+                    # this snapshot.
+                    if not run.killed:
                         await verification.verify(run.files)
         except (outer.Damaged, verification.SyncFailed) as damage:
             run.end_damaged("crashed", f"its snapshot: {damage}")
@@ -102,9 +109,9 @@ class DamageMonitor:
     async def _check(self, run: Run) -> None:
         if not run.is_serving:
             return
-        is_alone = run.watch_files()
+        is_untouched = run.watch_files()
         state = run.wal_state
-        unchanged = is_alone and run in self._intact and state == self._intact[run]
+        unchanged = is_untouched and run in self._intact and state == self._intact[run]
         # A replica is paused only once it has applied its log.
         if unchanged and (run.paused or run.has_applied_log()):
             return
@@ -112,9 +119,9 @@ class DamageMonitor:
         self._intact.pop(run, None)
         since = self._incomparable.pop(run, None)
         try:
-            if not (run.paused and is_alone):
+            if not (run.paused and is_untouched):
                 await run.verify()
-            await threads.run(_read, run.files, abandon_on_cancel=True)
+            await threads.run(_check_readable, run.files, abandon_on_cancel=True)
         except (OSError, FilesReplaced, ViewLost):
             pass  # The next check tries again.
         except Incomparable as error:
@@ -133,8 +140,9 @@ class DamageMonitor:
             self._forget(run)  # It may have ended during this check.
 
     def report(self, incarnation: str, because: str) -> None:
-        """Repair this node's replica of a database, if it is running. Without a reason, compare it
-        with its log at once."""
+        """Handle a report that this node's running replica of a database is damaged. If ``because``
+        gives a reason, restart or rebuild the replica. If it is empty, only run the next check of
+        the replicas against their logs at once."""
         if (run := self._supervisor.run_of(incarnation)) is None:
             return
         if because:
@@ -143,8 +151,8 @@ class DamageMonitor:
             self._due.set()
 
     def _repair(self, run: Run, because: str) -> None:
-        # A reader sees only the effect. If another program is the cause, the disk is not to blame,
-        # and no rebuild is needed.
+        # The reader that has found the damage does not know its cause. If another program has
+        # changed the files, the disk is not to blame, and a restart is enough.
         with suppress(OSError, FilesReplaced, ViewLost, outer.Damaged):
             try:
                 run.guard.check_contents()
@@ -154,17 +162,17 @@ class DamageMonitor:
             return
         incarnation = run.spec.incarnation
         now = trio.current_time()
-        restarted = now - self._restarted.get(incarnation, -math.inf)
-        rebuilt = now - self._rebuilt.get(incarnation, -math.inf)
-        if restarted < MEMORY_S and rebuilt > REBUILD_S and len(run.spec.sources) > 1:
+        since_restart_s = now - self._restarted.get(incarnation, -math.inf)
+        since_rebuild_s = now - self._rebuilt.get(incarnation, -math.inf)
+        if since_restart_s < MEMORY_S and since_rebuild_s > REBUILD_S and len(run.spec.sources) > 1:
             del self._restarted[incarnation]
             self._rebuilt[incarnation] = now
             run.end_damaged("data_damaged", because)
-        elif restarted > RESTART_S:
+        elif since_restart_s > RESTART_S:
             self._restarted[incarnation] = now
             run.end_damaged("crashed", because)
 
 
-def _read(files: ReplicaFiles) -> None:
+def _check_readable(files: ReplicaFiles) -> None:
     with outer.opened(files.database, files.wal, files.wal_index):
         pass

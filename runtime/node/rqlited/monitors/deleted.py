@@ -1,8 +1,8 @@
 """Detects an rqlited whose files were deleted while it runs.
 
-It keeps its open files, but cannot serve sessions or take snapshots, and loses everything when it
-exits. If enough other members can rebuild it (P54), it is killed. Otherwise it may hold the last
-data, so it is left running and an error is logged."""
+Such a process keeps its open files, but cannot serve sessions or take snapshots, and loses
+everything when it exits. If enough other members can rebuild it (P54), it is killed. Otherwise it
+may hold the last data, so it is left running and an error is logged."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ from runtime.node.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 CONFIRMATIONS: Final = 2
-"""Consecutive checks that must find files missing. An import replaces them briefly."""
+"""How many consecutive checks must find a replica's files missing before the monitor acts. One is
+not enough, because files can be missing briefly while they are being replaced."""
 STAGGER: Final = 5
-"""Extra checks per member rank, so that one replica is rebuilt before the next is killed."""
+"""Each member waits for this many more checks than the member before it, in the order of their peer
+ids. So if all lose their files, one replica is rebuilt before the next is killed."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -65,5 +67,6 @@ def _missing(files: ReplicaFiles) -> bool:
 
 
 def _rank(run: Run) -> int:
-    """The member's place in an order that is the same on all nodes."""
+    """Return this member's position among the database's members, sorted by peer id and counted
+    from 0. All nodes compute the same order."""
     return sum(peer < run.spec.node_id for peer in run.spec.sources)

@@ -1,13 +1,14 @@
 """Takes snapshots of awake databases, to keep their WAL and Raft log short.
 
 A snapshot waits for readers of older states, and blocks writes meanwhile. rqlited would take one
-even during a long read, so its own trigger is disabled, and this monitor picks a moment without one
-(P36).
+even during a long read, so its own trigger is disabled, and this monitor picks a moment without a
+long read (P36).
 
-A leader also takes one if a follower cannot continue from the last one.
+A leader also takes a snapshot if a follower cannot continue from the previous snapshot
+(:mod:`runtime.node.rqlited.installs`).
 
-A snapshot also waits for the commit of a staged transaction. It would write the stages three more
-times, although the commit deletes them.
+A large transaction is replicated in parts, called *stages*, before its commit. A snapshot waits for
+that commit, because it would write the stages three more times, although the commit deletes them.
 
 While rqlited applies a large transaction, that counts as a long read. So the log may grow as large
 as the transaction."""
@@ -40,17 +41,20 @@ TOO_LONG: Final = 16
 that read an old state, or for the commit of a staged transaction. A start reads all entries since
 the last snapshot into memory."""
 READER_WAIT_S: Final = 4.0
-"""How long each check waits for a moment without a long read."""
+"""The most seconds that each check waits for a moment at which no long read transaction would make
+the snapshot fail."""
 SNAPSHOT_S: Final = 8.0
 _POLL_S: Final = 0.02
 _BEING_SENT: Final = "MRSW conflict"
+"""Part of rqlited's error if it cannot take a snapshot because it is sending one."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
 
 class LogMonitor:
-    """``unpinned(path)`` waits until no session reads an old state of that database file, and
-    returns False if it timed out."""
+    """Requests a snapshot of each awake replica whose WAL or Raft log has grown long.
+    ``unpinned(path)`` waits until no session reads an old state of that database file, and returns
+    False if it timed out."""
 
     def __init__(
         self,
@@ -59,9 +63,12 @@ class LogMonitor:
     ) -> None:
         self._supervisor = supervisor
         self._unpinned = unpinned
-        self._short_at: dict[Run, int] = {}
-        """The count of each run's uses when it was last found to need no snapshot."""
-        self._worklist = supervisor.worklists.create(lambda run: self._short_at.pop(run, None))
+        self._uses_when_short: dict[Run, int] = {}
+        """Each run's ``Usage.uses`` when it was last found to need no snapshot. A paused run is not
+        checked again while that count stays the same."""
+        self._worklist = supervisor.worklists.create(
+            lambda run: self._uses_when_short.pop(run, None)
+        )
 
     async def run(self) -> None:
         while True:
@@ -72,7 +79,7 @@ class LogMonitor:
         await visit(self._worklist.take(), self._check)
 
     async def _check(self, run: Run) -> None:
-        if run.paused and self._short_at.get(run) == run.usage.uses:
+        if run.paused and self._uses_when_short.get(run) == run.usage.uses:
             return
         self._worklist.keep(run)
         if run.is_serving and not run.snapshot_lock.locked():
@@ -80,36 +87,43 @@ class LogMonitor:
 
     async def _shorten(self, run: Run) -> None:
         files = run.files
-        long = self._supervisor.config.long_log
+        long_log = self._supervisor.config.long_log
         size = run.unsnapshotted_bytes
-        needed = run.installs.repeats
-        if size < long and not needed and not _has_many_entries(files):
-            self._short_at[run] = run.usage.uses
+        follower_is_stuck = run.installs.repeats
+        if size < long_log and not follower_is_stuck and not _has_many_entries(files):
+            self._uses_when_short[run] = run.usage.uses
             return
-        if size < TOO_LONG * long and not needed and await threads.run(_has_stages, files):
+        if (
+            size < TOO_LONG * long_log
+            and not follower_is_stuck
+            and await threads.run(_has_stages, files)
+        ):
             return
-        # A checkpoint of a large database takes longer than a busy one needs to fill its log, so it
-        # would never finish. Only a follower that is stuck cannot wait for it.
-        if not needed and run.archiver is not None and run.archiver.holds_snapshot(run):
+        # Wait while history copies the present snapshot. Copying a large database takes longer than
+        # a busy one needs to fill its log, so new snapshots would interrupt every copy. Only a
+        # follower that is stuck cannot wait.
+        if not follower_is_stuck and run.archiver is not None and run.archiver.holds_snapshot(run):
             return
         if await _wait_for_short_readers(files):
-            # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
-            # state, which they accept only when the log is very long.
-            if self._unpinned is not None and size < TOO_LONG * long:
+            # Sessions hold no lock, so they cannot make the snapshot fail. But a session that reads
+            # an old state would lose it, so wait for such sessions unless the log is very long.
+            if self._unpinned is not None and size < TOO_LONG * long_log:
                 if not await self._unpinned(str(files.database)):
                     return
-            taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
+            result = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             deadline = trio.current_time() + INTERVAL_S
-            # Retry quickly, because rqlited takes no snapshot while it sends one, and with a
-            # follower in this loop it is sending most of the time.
-            while needed and _BEING_SENT in taken.error and trio.current_time() < deadline:
+            # Retry quickly, because rqlited takes no snapshot while it sends one, and it is sending
+            # most of the time to a follower that is stuck.
+            while (
+                follower_is_stuck and _BEING_SENT in result.error and trio.current_time() < deadline
+            ):
                 await trio.sleep(_POLL_S)
-                taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
-            if not taken.ok:
-                log.warning("snapshot failed", database=files.name, because=taken.error)
-        elif size >= TOO_LONG * long and run.guard.has_foreign_reader():
-            # The logs would grow for as long as that program likes. After a restart it reads a
-            # deleted file.
+                result = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
+            if not result.ok:
+                log.warning("snapshot failed", database=files.name, because=result.error)
+        elif size >= TOO_LONG * long_log and run.guard.has_foreign_reader():
+            # Restart rqlited, or its logs would grow for as long as the other program keeps its
+            # transaction open. After the restart, that program reads a deleted file.
             run.end_touched("another program has kept a read transaction open for too long")
 
 
@@ -129,8 +143,9 @@ def _has_many_entries(files: ReplicaFiles) -> bool:
 
 
 async def _wait_for_short_readers(files: ReplicaFiles) -> bool:
-    """Wait until nobody reads, or until all present readers have begun after this check did. While
-    nothing is written the second case cannot be recognised, but then there is no hurry either."""
+    """Wait until the database has no read transaction, or only ones that began after this call.
+    Returns whether that has happened within :data:`READER_WAIT_S`. While nothing is written, new
+    readers cannot be told from old ones, but then no snapshot is urgent either."""
     first: Readers | None = None
     with trio.move_on_after(READER_WAIT_S):
         while True:

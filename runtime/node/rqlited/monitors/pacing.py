@@ -1,4 +1,4 @@
-"""Paces a monitor's round over the replicas of its node.
+"""Limits how many of a node's replicas a monitor checks at a time.
 
 A round that began all its checks together would fill the event loop and the threads, and the
 engine would wait behind it. Here a busy node takes longer for a round instead."""
@@ -13,10 +13,11 @@ import trio
 T = TypeVar("T")
 
 AT_ONCE: Final = 8
-"""Several checks run concurrently, so that an rqlited that hangs does not delay the others."""
+"""How many checks run concurrently by default. It is more than one, so that an rqlited that hangs
+does not delay the checks of the others."""
 _SLICE_S: Final = 0.001
-"""Checks that do not wait for anything yield to other tasks after this long. To yield after each
-would cost more than most of them do."""
+"""A series of checks that never block yields to other tasks after this many seconds. Yielding after
+each check would cost more than most checks do."""
 
 
 async def visit(

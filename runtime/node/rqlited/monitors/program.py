@@ -24,7 +24,8 @@ delay."""
 
 
 class ProgramMonitor:
-    """``on_change(error)`` is called when the outcome changes. ``error`` is empty if it starts."""
+    """Tests whether this node can start rqlited. ``on_change(error)`` is called whenever the result
+    changes, with an empty ``error`` if rqlited can be started again."""
 
     def __init__(self, supervisor: Supervisor, on_change: Callable[[str], None]) -> None:
         config = supervisor.config
@@ -32,27 +33,30 @@ class ProgramMonitor:
         self._binary = config.binary
         self._on_change = on_change
         self._confinement = confinement.bare(config.binary) if config.confine else None
-        self._checked = self._fingerprint()
+        self._last_fingerprint = self._fingerprint()
         self._error = ""
 
     async def run(self) -> None:
         """Test the program whenever a test is due, until cancelled."""
         while True:
             await timeouts.sleep_until_poll(INTERVAL_S)
-            before, self._checked = self._checked, self._fingerprint()
-            if self._error or self._checked != before:
-                before_error, self._error = self._error, await self._try()
+            before, self._last_fingerprint = self._last_fingerprint, self._fingerprint()
+            if self._error or self._last_fingerprint != before:
+                before_error, self._error = self._error, await self._test_program()
                 if self._error != before_error:
                     self._on_change(self._error)
 
     def _fingerprint(self) -> tuple[int, ...]:
+        """Return a value that changes when the program's file changes, or a start of rqlited
+        fails."""
         try:
-            found = self._binary.path.stat()
+            stat = self._binary.path.stat()
         except OSError:
             return ()
-        return self._supervisor.failed_starts, found.st_ino, found.st_ctime_ns
+        return self._supervisor.failed_starts, stat.st_ino, stat.st_ctime_ns
 
-    async def _try(self) -> str:
+    async def _test_program(self) -> str:
+        """Run ``rqlited -version``, and return why it has failed, or an empty string."""
         path = self._binary.path
         null = subprocess.DEVNULL
         try:

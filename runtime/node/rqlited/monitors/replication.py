@@ -5,13 +5,14 @@ rejected entries, as it does after one failed write to its log (hashicorp/raft#6
 then a replica short, and takes no writes if the other follower fails. Only a new term replaces the
 pipeline.
 
-A follower is *stuck* if it lacks batches that its leader has, and its files do not change. It then
-begins the next term, once. The leader's node keeps checking a follower that is behind, so it finds
-that term, and the leader steps down. If the files do not change after that either, the cause is
-another one, and more elections would only disturb clients.
+A follower is *stuck* if it lacks batches that its leader has, and its files do not change. This
+monitor then makes the follower advance to the next term, but only once. The leader's node keeps
+checking a follower that is behind, so it finds that term, and the leader steps down. If the files
+do not change after that either, the stall has another cause, and more elections would only disturb
+clients.
 
-The comparison with the leader is a request, which resumes it. So this also helps a follower whose
-leader was paused before it had announced its last commit.
+To compare the two, the monitor sends a request to the leader, which resumes a paused one. So this
+also helps a follower whose leader was paused before it had announced its last commit.
 """
 
 from __future__ import annotations
@@ -36,11 +37,14 @@ from runtime.node.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 5.0
 STUCK_AFTER_S: Final = 15.0
-"""A leader waits for at most 10.24 s before it tries a follower again that has failed."""
+"""A follower counts as stuck once it has been behind without any progress for this many seconds.
+That exceeds the 10.24 s for which a healthy leader may wait before it retries a follower that has
+failed."""
 REQUEST_TIMEOUT_S: Final = 3.0
 CHECKED_WITHIN_S: Final = 1.75
-"""A leader's node checks a follower that is behind more often than this. The time is well below
-half the interval, so that the requests of two followers do not keep each other going."""
+"""A leader's node contacts a follower that is behind at least once in this many seconds, so a
+paused follower that has been idle for longer is not behind. The time is well below half of
+:data:`INTERVAL_S`, so that the checks of two followers do not keep triggering each other."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -51,7 +55,8 @@ class _Stall:
 
     progress: object
     behind_since: float = math.inf
-    """When the leader was first seen to have more batches, by :func:`timeouts.now`."""
+    """When the leader was first seen to have applied more write batches than this follower, on the
+    clock of :func:`timeouts.now`."""
     has_ended_term: bool = False
 
 
@@ -70,7 +75,7 @@ class ReplicationMonitor:
         await visit(self._worklist.take(), partial(self._check, earlier))
 
     async def _check(self, earlier: dict[Run, _Stall], run: Run) -> None:
-        if not _follows(run):
+        if not _may_be_behind(run):
             return
         stall = earlier.get(run)
         with suppress(OSError, RqliteError):
@@ -83,8 +88,9 @@ class ReplicationMonitor:
                 return
             now = timeouts.now()
             if not await _is_behind(run):
-                # The request has resumed the leader, whose node now checks this follower. If a busy
-                # node does that late, the next round must not take it for a reason to ask again.
+                # The request has resumed the leader, whose node now contacts this follower. Forget
+                # the stall: if a busy node makes that contact late, the next round would otherwise
+                # take it for a sign of being behind, and resume the leader again.
                 del self._stalls[run]
                 return
             stall.behind_since = min(stall.behind_since, now)
@@ -95,8 +101,10 @@ class ReplicationMonitor:
                 stall.has_ended_term = await raft.step_down(run)
 
 
-def _follows(run: Run) -> bool:
-    """Return whether this is a follower that may be behind. One that was left alone is not."""
+def _may_be_behind(run: Run) -> bool:
+    """Return whether this is a serving follower that may be behind its leader. A paused follower
+    that nobody has contacted recently is not, because the leader's node keeps checking those that
+    are."""
     if not run.is_serving or run.quiet or run.leader in (None, "", run.spec.node_id):
         return False
     return not run.paused or run.usage.idle_s() < CHECKED_WITHIN_S
@@ -108,6 +116,7 @@ def _progress(files: ReplicaFiles) -> object:
 
 
 async def _is_behind(run: Run) -> bool:
-    """Raises :class:`RqliteError`."""
-    leaders = await run.http.batches("weak", REQUEST_TIMEOUT_S)
-    return leaders > await run.http.batches("none", REQUEST_TIMEOUT_S)
+    """Return whether the leader has applied more write batches than this follower. Raises
+    :class:`RqliteError`."""
+    leader_batches = await run.http.batches("weak", REQUEST_TIMEOUT_S)
+    return leader_batches > await run.http.batches("none", REQUEST_TIMEOUT_S)

@@ -8,8 +8,9 @@ and the sealed file that serves reads until then.
 Damage marks the snapshot as suspect, and wakes the database. That start replaces a damaged snapshot
 (:mod:`runtime.node.rqlited.verification`), and builds a new database file.
 
-A replica that an earlier release has left has no witness. Reads do not start it, so the scrub
-compares it with its history at its next search, before the writes that it may lack expire.
+A replica that an earlier release has left has no ``witness.json``, which records that a snapshot
+was checked. Reads do not start its rqlited, so the scrub compares it with its history as soon as it
+finds the replica, before the writes that the replica may lack expire from the history.
 
 The progress is stored beside each replica, in :attr:`ReplicaFiles.scrubbed`, and the replica that
 has waited longest comes first. So neither a wake nor a restart of the node makes a scrub begin
@@ -45,8 +46,9 @@ STEP_PAUSE_S: Final = 0.25
 _POLL_S: Final = 5.0
 _POLL_PER_REPLICA_S: Final = 0.5
 _LONGEST_POLL_S: Final = 3600.0
-"""A node with many replicas searches less often for those that are due. A search takes up to a
-millisecond for each."""
+"""Between two searches for replicas that are due, the node sleeps for ``_POLL_S`` seconds, plus
+``_POLL_PER_REPLICA_S`` for each replica, but at most ``_LONGEST_POLL_S`` more. A search takes up to
+a millisecond for each replica."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -71,7 +73,8 @@ class ScrubMonitor:
         self._replicas = replicas
         self._wake = wake
         self._failed: set[str] = set()
-        """The incarnations whose comparison has failed. It is not repeated before a start."""
+        """The incarnations whose snapshot has failed the comparison with their history. The scrub
+        does not repeat that comparison, and leaves it to the replica's next start."""
 
     async def run(self) -> None:
         while True:
@@ -131,7 +134,8 @@ class ScrubMonitor:
             await trio.sleep(STEP_PAUSE_S)
 
     def _hibernating(self, files: ReplicaFiles) -> Record | None:
-        """Return the database's record if it hibernates, and its next start uses these files."""
+        """Return the database's record if the database is hibernating and its next start will use
+        these files, and otherwise None."""
         replica = self._replicas.get(files.incarnation)
         if replica is None or replica.state != "hibernating" or replica.membership.lost:
             return None
@@ -145,7 +149,8 @@ class ScrubMonitor:
         log.error("replica damaged", database=files.name, because=because, action="restart")
         self._supervisor.note_damage(files.incarnation)
         verification.mark(files)
-        if record.phase != "quarantined":  # Otherwise its name would wake another database.
+        # A wake goes by name, and the name of a quarantined database belongs to another one.
+        if record.phase != "quarantined":
             await self._wake(record)
         # The scrub ends even if the repair has failed, or it would keep the database awake for
         # ever. The mark stays for the next start, and the next scrub tries again.
@@ -153,8 +158,9 @@ class ScrubMonitor:
 
 
 def _inspect(files: ReplicaFiles) -> tuple[bool, float | None]:
-    """Return whether a replica has a witness, and since when it has waited for its scrub. The time
-    is None unless the scrub is due or unfinished. Raises OSError."""
+    """Return whether the replica has a ``witness.json``, and the Unix time of its last scrub step,
+    or of its creation if there was none. The time is None unless a scrub is due or unfinished.
+    Raises OSError."""
     last = (files.scrubbed if files.scrubbed.exists() else files.marker).stat().st_mtime
     # The kernel dates files by the wall clock. If that was once years ahead, the scrub must not
     # wait for those years.
@@ -163,8 +169,9 @@ def _inspect(files: ReplicaFiles) -> tuple[bool, float | None]:
 
 
 def _verify(files: ReplicaFiles, first: int) -> int | None:
-    """Verify :data:`STEP_PAGES` pages from the number ``first`` on. Return the number of the next
-    page, or None if there is none. Raises what :func:`outer.opened` raises."""
+    """Verify the checksums of :data:`STEP_PAGES` pages from the number ``first`` on, in the
+    snapshot and in the sealed file. Return the number of the next page, or None if there is none.
+    Raises the errors of :func:`outer.opened`."""
     end = first + STEP_PAGES
     last = 0
     for path in _complete_files(files):

@@ -1,4 +1,5 @@
-"""Measures databases and applications, and notifies the gateway of those at their limit.
+"""Measures the sizes of databases and applications, and notifies the gateway of those that have
+reached their size limit.
 
 A running database is measured only when its WAL has changed, and a hibernating one once. So limits
 cost nothing per query, but writes between two checks can exceed them."""
@@ -26,20 +27,25 @@ MIN_BYTES: Final = 128 << 10
 """The bytes that an empty database takes on disk, including Raft's log. Each database counts as at
 least this large, so that many empty ones also reach a limit."""
 SLEEPING_BATCH: Final = 500
-"""The number of hibernating databases that one check measures for the first time. After the node
-starts, no size is known."""
+"""The most hibernating databases that one check measures for the first time. The limit spreads the
+work after a start of the node, when no size is known yet."""
 MAX_REPORTED: Final = 10_000
-"""The most full databases in one message to the gateway."""
+"""The most databases, and the most applications, that one message to the gateway lists as having
+reached their size limit."""
 _SMALL_GROWTH: Final = 256 << 10
-"""Growth up to this many bytes is smaller than one stage of a large transaction, so it needs no
-check for staged data."""
+"""If a database has grown by at most this many bytes, it is not checked for the staged, uncommitted
+parts of a large transaction, because a single such part is larger."""
 _UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged)
 
 
 class SizeMonitor:
-    """``replicas`` is the engine's live mapping by incarnation. ``on_full`` is called whenever the
-    set of full databases or applications changes. ``origin_size`` estimates a database whose
-    generation has not run here, such as a new fork, and returns None for others. It may block."""
+    """Tracks the size of each database and application on this node, and compares it with its
+    limit.
+
+    ``replicas`` is the engine's live mapping by incarnation. ``on_full`` is called whenever the set
+    of full databases or applications changes. ``origin_size`` estimates the size of a database
+    whose generation has not run here, such as a new fork, and returns None for others. It may
+    block."""
 
     def __init__(
         self,
@@ -59,18 +65,18 @@ class SizeMonitor:
         self._on_full = on_full
         self._origin_size = origin_size
         self._stale: set[str] = set()
-        self._logs: dict[str, WalState] = {}
+        self._wal_states: dict[str, WalState] = {}
         """The size and modification time of each WAL at the last check, by incarnation."""
         self.sizes: dict[str, int] = {}
         """The size of each database in bytes, by incarnation. The most recently written one comes
         last."""
         self._large: dict[str, int] = {}
-        """The part of ``sizes`` that is at the limit of a database."""
+        """The entries of ``sizes`` for the databases that have reached their own size limit."""
         self._apps: dict[str, str] = {}
         """The application of each database, by incarnation."""
         self._counts: dict[str, int] = {}
         """The bytes that each database counts towards its application's limit, by incarnation."""
-        self._held = Counter[str]()
+        self._app_bytes = Counter[str]()
         """The total bytes of each application's databases."""
         self.total = 0
         """The sum of ``sizes``."""
@@ -86,8 +92,8 @@ class SizeMonitor:
         for run in self._worklist.take():
             self._measure_running(run)
         await self._measure_sleeping()
-        databases = _last(self._databases.full(self._large))
-        applications = _last(self._applications.full(self._held))
+        databases = _most_recent(self._databases.full(self._large))
+        applications = _most_recent(self._applications.full(self._app_bytes))
         full = Full(databases, applications)
         if full != self.full:
             self.full = full
@@ -97,7 +103,7 @@ class SizeMonitor:
         """Return the bytes that an application may still store, not counting the incarnation
         ``without``. Returns None if the application has no limit."""
         limit = self._applications.limit(app)
-        return limit - self._held[app] + self._counts.get(without, 0) if limit else None
+        return limit - self._app_bytes[app] + self._counts.get(without, 0) if limit else None
 
     def changed(self, incarnation: str) -> None:
         """Measure this database again at the next check, because its contents have changed while it
@@ -105,17 +111,19 @@ class SizeMonitor:
         self._stale.add(incarnation)
 
     def limit_changed(self, incarnation: str) -> None:
-        """Compare a database with its limit again, because that may have changed."""
+        """Compare a database's known size with its size limit again, because the limit may have
+        changed."""
         if incarnation in self.sizes and incarnation in self._replicas:
             self._record(incarnation, self.sizes[incarnation])
 
     def fits_again(self, incarnation: str) -> bool:
-        """Whether its application has room here for a copy of this database."""
+        """Return whether the size limit of this database's application leaves room on this node for
+        a second database of the same size, such as a fork."""
         room = self.room(self._apps[incarnation]) if incarnation in self._apps else None
         return room is None or self._counts[incarnation] <= room
 
     def _on_exit(self, run: Run) -> None:
-        if self._logs.pop(run.spec.incarnation, None) is not None:
+        if self._wal_states.pop(run.spec.incarnation, None) is not None:
             self.changed(run.spec.incarnation)
 
     def _is_running(self, key: str) -> bool:
@@ -124,10 +132,13 @@ class SizeMonitor:
 
     def _measure_running(self, run: Run) -> None:
         key = run.spec.incarnation
-        if key in self._replicas and (written := run.wal_state) not in (None, self._logs.get(key)):
+        if key in self._replicas and (written := run.wal_state) not in (
+            None,
+            self._wal_states.get(key),
+        ):
             try:
                 self._record(key, _committed_size(run.files, self.sizes.get(key, 0)))
-                self._logs[key] = written
+                self._wal_states[key] = written
             except _UNREADABLE:
                 self._worklist.keep(run)
 
@@ -144,11 +155,11 @@ class SizeMonitor:
                 continue
             files = self._directories.replica(replica.internal, key)
             try:
-                found = await threads.run(self._size_at_rest, replica.record, files)
+                size_bytes = await threads.run(self._size_at_rest, replica.record, files)
             except OSError:  # The replica has no data yet, or its process was killed.
-                found = self.sizes.get(key, 0)
+                size_bytes = self.sizes.get(key, 0)
             if key in self._replicas:
-                self._record(key, found)
+                self._record(key, size_bytes)
 
     def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
         """Return the size in bytes of a replica that is not running. A fork counts at its origin's
@@ -165,27 +176,28 @@ class SizeMonitor:
             self._large[key] = count
         app = self._apps[key] = self._replicas[key].record.creation.app
         self._counts[key] = max(MIN_BYTES, count)
-        self._held[app] += self._counts[key]
+        self._app_bytes[app] += self._counts[key]
 
     def _forget(self, key: str) -> None:
         if key in self.sizes:
             self.total -= self.sizes.pop(key)
             self._large.pop(key, None)
-            self._held[self._apps.pop(key)] -= self._counts.pop(key)
+            self._app_bytes[self._apps.pop(key)] -= self._counts.pop(key)
 
 
 def _committed_size(files: ReplicaFiles, before: int) -> int:
-    """Return the size in bytes of a running replica, without staged data, which would make its
-    application appear full while a large transaction is replicated. ``before`` is the previous
-    result."""
-    found = size(files)
-    if found > before + _SMALL_GROWTH:
+    """Return the size in bytes of a running replica, without the staged parts of an uncommitted
+    transaction, which would make its application appear full while a large transaction is
+    replicated. ``before`` is the previous result."""
+    size_bytes = size(files)
+    if size_bytes > before + _SMALL_GROWTH:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
             if file.has_stages():
                 return max(before, layout.pages_in_use(file.page(1)) * layout.PAGE)
-    return found
+    return size_bytes
 
 
-def _last(full: dict[str, int]) -> dict[str, int]:
-    """Keep the most recently written ones, up to :data:`MAX_REPORTED`."""
+def _most_recent(full: dict[str, int]) -> dict[str, int]:
+    """Return the last :data:`MAX_REPORTED` entries of ``full``. For databases, those are the most
+    recently written ones."""
     return full if len(full) <= MAX_REPORTED else dict([*full.items()][-MAX_REPORTED:])

@@ -3,8 +3,9 @@
 Other members serve its clients, but the database is a replica short and cannot hibernate. Killing
 is safe, since all acknowledged writes are on disk.
 
-A stall is a thread that stays in one and the same stop. A process that the node has paused is not
-stalled. Nor is one that waits for its disk, which :mod:`runtime.node.gray_failures` watches."""
+A process is *stalled* if one of its threads stays stopped, without running in between. A process
+that the node has paused is not stalled. Nor is one that waits for its disk, which
+:mod:`runtime.node.gray_failures` watches."""
 
 from __future__ import annotations
 
@@ -29,7 +30,8 @@ log = structlog.stdlib.get_logger("rqlited")
 
 @frozen
 class Stall:
-    """A process with a stopped thread."""
+    """An rqlited that has had a stopped thread for ``seconds``, although the node has not paused
+    it."""
 
     pid: int
     seconds: float
@@ -41,8 +43,8 @@ class StallMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._worklist = supervisor.worklists.create()
-        self._waits: dict[tuple[Run, StoppedThread], float] = {}
-        """When each wait was first seen."""
+        self._stopped_since: dict[tuple[Run, StoppedThread], float] = {}
+        """When each stopped thread of a run was first seen in that state, on trio's clock."""
 
     async def run(self) -> None:
         while True:
@@ -55,30 +57,31 @@ class StallMonitor:
         runs = set(self._supervisor.running())
         return {
             run.spec.incarnation: Stall(run.process.pid, now - since, run.killed)
-            for run, since in self._since().items()
+            for run, since in self._stall_starts().items()
             if now - since >= REPORT_AFTER_S and run.process is not None and run in runs
         }
 
     async def check(self) -> None:
         now = trio.current_time()
-        waits: dict[tuple[Run, StoppedThread], float] = {}
+        stopped_since: dict[tuple[Run, StoppedThread], float] = {}
 
-        async def find_waits(run: Run) -> None:
+        async def find_stopped_threads(run: Run) -> None:
             if run.ready and run.process is not None and not run.paused:
-                for wait in processes.stopped_threads(run.process.pid):
-                    waits[run, wait] = self._waits.get((run, wait), now)
+                for thread in processes.stopped_threads(run.process.pid):
+                    stopped_since[run, thread] = self._stopped_since.get((run, thread), now)
 
-        await visit(self._worklist.take(), find_waits, at_once=1)
-        self._waits = waits
-        for run, since in self._since().items():
+        await visit(self._worklist.take(), find_stopped_threads, at_once=1)
+        self._stopped_since = stopped_since
+        for run, since in self._stall_starts().items():
             if now - since >= KILL_AFTER_S and not run.killed:
                 because = f"it stalled for {now - since:.0f} s"
                 log.warning("rqlited stalled", database=run.files.name, because=because)
                 run.abort("crashed", because)
 
-    def _since(self) -> dict[Run, float]:
-        """Return when each stall began."""
-        found: dict[Run, float] = {}
-        for (run, _wait), since in self._waits.items():
-            found[run] = min(since, found.get(run, since))
-        return found
+    def _stall_starts(self) -> dict[Run, float]:
+        """Return the earliest time, on trio's clock, since which each stalled run has had a stopped
+        thread."""
+        starts: dict[Run, float] = {}
+        for (run, _thread), since in self._stopped_since.items():
+            starts[run] = min(since, starts.get(run, since))
+        return starts

@@ -3,11 +3,11 @@
 A revert runs in the sandbox of a session, and keeps its rows in temporary tables. So one path
 serves one row and millions, and memory does not grow with their number.
 
-- ``steps`` takes the messages of :mod:`runtime.common.sql.reverts`. Start here.
+- ``steps`` handles the messages of :mod:`runtime.common.sql.reverts`. Start here.
 - ``changes`` stores what the request and the later writes have changed in one table.
 - ``conflicts`` finds the rows that cannot be put back.
-- ``writes`` puts the others back.
-- ``triggers`` lets triggers validate them, and write virtual tables.
+- ``writes`` puts the other rows back.
+- ``triggers`` lets triggers validate those rows, and write virtual tables.
 - ``contents`` checks what those triggers have written.
 
 See ``specs/design/history.md#reverts``.

@@ -18,8 +18,9 @@ from runtime.sandbox.session.revert.changes import OVERLAP, Changes
 
 
 class Conflicts(NamedTuple):
-    """Some changes of a table, by their numbers. ``cause`` continues a sentence whose subject is
-    one of their rows."""
+    """The changes of one table that cannot be undone for one reason. ``numbers`` are their values
+    of ``n`` in ``changes.undo``. ``cause`` is the reason, worded to follow the name of a row, such
+    as "would have no parent in users"."""
 
     changes: Changes
     numbers: list[int]
@@ -45,14 +46,16 @@ def foreign_keys(db: Any, tables: Iterable[str]) -> Iterator[ForeignKey]:
 
 
 def mark(db: Any, conflicts: Conflicts) -> None:
-    """Leave these changes out."""
+    """Store the cause of a conflict with each of these changes, so that the revert leaves them out.
+    A change that already has a cause keeps it."""
     update = f"UPDATE {conflicts.changes.undo} SET conflict = coalesce(conflict, ?) WHERE n = ?"
     db.executemany(update, ((conflicts.cause, number) for number in conflicts.numbers))
 
 
 def mark_overwritten(db: Any, changes: Changes, *, any_column: str) -> None:
-    """Leave out the changes whose rows a later write has changed too. Two updates conflict only if
-    they have a column in common, or if the change ``u`` meets the condition ``any_column``."""
+    """Mark the changes whose rows a later write has changed too, so that the revert leaves them
+    out. Two updates conflict only if they have a column in common, or if the change to undo, under
+    the alias ``u``, meets the SQL condition ``any_column``."""
     overlaps = f"({OVERLAP}(l.mask, u.mask) OR {any_column})"
     matching = f"FROM {changes.later} l WHERE {changes.same_key('l', 'u')} AND {overlaps}"
     cause = """iif(l.request IS NULL, 'has the key of another row that is left out', format(
@@ -69,7 +72,8 @@ def mark_overwritten(db: Any, changes: Changes, *, any_column: str) -> None:
             f"WHERE conflict IS NULL AND EXISTS (SELECT 1 {matching})"
         )
         marked = db.changes()
-        # Undoing only one half of a change of a key would lose its row, or double it.
+        # A change of a key is stored as a delete and an insert. Undoing only one of the two would
+        # lose the row, or duplicate it.
         if changes.rekeyed and changes.count("conflict NOT NULL AND op != 'update'"):
             db.execute(
                 f"UPDATE {changes.undo} SET conflict = ? WHERE conflict IS NULL AND op != 'update'",
@@ -81,9 +85,9 @@ def mark_overwritten(db: Any, changes: Changes, *, any_column: str) -> None:
 
 
 class Reference:
-    """A foreign key, whose rows must have the same parents after a revert as when they were
-    written. ``altered`` has the position of the later write that has altered a table, by its name
-    in lower case."""
+    """Finds the conflicts that one foreign key causes: after a revert, each child row must have the
+    same parent row as when it was written. ``altered`` maps the lower-case name of a table to the
+    position of the later write that has altered it."""
 
     def __init__(
         self, db: Any, key: ForeignKey, child: Changes, parent: Changes, altered: Mapping[str, str]
@@ -103,8 +107,8 @@ class Reference:
         self._refers = " AND ".join(f"c.{quoted(column)} NOT NULL" for column in key.columns)
 
     def parents_in_use(self) -> Iterator[Conflicts]:
-        """Before rows are put back, yield the parents that would lose a key to which a later write
-        refers."""
+        """Yield the changes of parent rows that cannot be undone, because that would remove a key
+        to which a later write has made a child row refer. Call this before rows are put back."""
         child = self.child
         parent = self.parent
         loses_key = f"op != 'delete' AND conflict IS NULL AND {has_any(self._parent_mask)}"
@@ -123,8 +127,9 @@ class Reference:
             yield Conflicts(parent, numbers, cause)
 
     def children_without_parents(self, *, enforced: bool) -> Iterator[Conflicts]:
-        """After rows were put back, yield the children that have got another parent than they had.
-        If foreign keys are ``enforced``, also yield those that have none."""
+        """Yield the changes of restored child rows that now refer to a different parent row than
+        originally, or to none if foreign keys are ``enforced``. Call this after rows were put
+        back."""
         child = self.child
         parent = self.parent
         name = parent.table.name
@@ -153,7 +158,8 @@ class Reference:
 
 
 def mask_of(changes: Changes, columns: Iterable[str]) -> str:
-    """Return the mask of these columns. A generated one may depend on any other."""
+    """Return the mask that has a 1 for each of these columns. If one of them is generated, all
+    columns are set, because it may depend on any other."""
     stored = {column.lower(): column for column in changes.columns}
     names = [column.lower() for column in columns]
     if not stored.keys() >= {*names}:
@@ -162,10 +168,11 @@ def mask_of(changes: Changes, columns: Iterable[str]) -> str:
 
 
 def has_any(mask: str, change: str = "") -> str:
-    """Return the condition that a change has one of the columns of a mask."""
+    """Return the SQL condition that a stored change has changed at least one of the columns in
+    ``mask``. ``change`` is its alias in the query, if it needs one."""
     column = f"{change}.mask" if change else "mask"
     places = [place for place, bit in enumerate(mask, 1) if bit == "1"]
-    if len(places) == 1:  # The usual case needs no call of Python.
+    if len(places) == 1:  # For one column, which is usual, avoid calling the Python function.
         return f"substr({column}, {places[0]}, 1) = '1'"
     return f"{OVERLAP}({column}, {literal(mask)})"
 

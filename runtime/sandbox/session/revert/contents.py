@@ -24,8 +24,10 @@ from runtime.sandbox.session.revert.triggers import Trigger
 
 
 class Contents:
-    """The contents of the virtual table ``name``, which ``triggers`` write. ``own`` has the tables
-    of the request, and ``number`` tells the temporary tables apart. Methods raise apsw.Error."""
+    """Computes the checksum of the virtual table ``name``, and how a revert must change it.
+    ``triggers`` are those that write this table, ``own`` has the ordinary tables that the reverted
+    request has changed, and ``number`` makes the temporary tables' names unique. Methods raise
+    apsw.Error."""
 
     def __init__(
         self, db: Any, name: str, triggers: Sequence[Trigger], own: Sequence[Changes], number: int
@@ -35,20 +37,23 @@ class Contents:
         self._triggers = triggers
         self._sources = [it for it in own if it.table.name in {t.table for t in triggers}]
         self._owners = f"temp.torpor_owners_{number}"
-        """The document of each change ``n`` of a source table, before the request (``sign`` is 1)
-        and after it (-1). For a change of another request of the batch, ``n`` is NULL."""
+        """The name of a temporary table that links each change ``n`` of a table in ``_sources`` to
+        its row's document, before the request (``sign`` is 1) and after it (-1). For a change of
+        another request of the batch, ``n`` is NULL."""
         self._owned = f"temp.torpor_owned_{number}"
-        """The entries of those documents."""
+        """The name of a temporary table with the entries of the documents that ``_owners``
+        lists."""
         self._words = f"temp.torpor_words_{number}"
         self._unowned: dict[int, int] = {}
-        """The checksum of all other entries, by the sign."""
+        """The checksum of the entries that belong to no changed row, before the request (key 1) and
+        after it (key -1)."""
         db.execute(
             f"CREATE TABLE {self._owners} (sign, doc, source, n); "
             f"CREATE TABLE {self._owned} (sign, doc, place, value)"
         )
 
         # The shadow tables show what kind of table this is, and how much of its text it stores.
-        columns = [it for it in self._columns_of(name) if it != "rowid"]  # vec0 lists its row id
+        columns = [it for it in self._columns_of(name) if it != "rowid"]  # vec0 lists "rowid" too.
         stored = self._columns_of(f"{name}_content")[1:]
         lacks_text = len(stored) < len(columns)
         self._has_words = lacks_text and "segid" in self._columns_of(f"{name}_idx")
@@ -56,20 +61,22 @@ class Contents:
         self.is_checkable = bool(triggers) and not (
             lacks_text and self._columns_of(f"{name}_segdir")
         )
-        """Triggers write it, and its entries can be listed. FTS4 cannot do that without text."""
+        """Whether the revert can check this table: triggers write it, and its entries can be
+        listed. Those of an FTS4 table that stores no text cannot."""
 
         # Triggers that find their documents by columns usually leave the row ids to SQLite.
-        read = {column for trigger in triggers for column in trigger.reads[name]}
-        key = sorted(read) if read <= {*columns} and not self._has_words else []
+        columns_read = {column for trigger in triggers for column in trigger.reads[name]}
+        key = sorted(columns_read) if columns_read <= {*columns} and not self._has_words else []
         ((*_, without_rowid, _strict),) = db.execute(f"PRAGMA main.table_list({quoted(name)})")
         self._key = [*map(quoted, columns[:1] if without_rowid else key)]
-        """The columns that identify a document, unless its row id does."""
+        """The quoted columns that identify a document. The list is empty if the row id does."""
 
     def _columns_of(self, table: str) -> list[str]:
         return [row[1] for row in self._db.execute(f"PRAGMA main.table_info({quoted(table)})")]
 
     def _entries(self, schema: str) -> str:
-        """Return the query for all entries in one state of the database."""
+        """Return the query for all entries of this virtual table in the database ``schema``, which
+        is ``main``, ``past`` or ``next``."""
         table = quoted(self.name)
         doc = " || ',' || ".join(self._key) or "rowid"
         selects = [
@@ -88,7 +95,8 @@ class Contents:
 
     def _sum(self, entries: str) -> int:
         select = f"SELECT {as_bytes('doc')}, place, {as_bytes('value')} FROM ({entries})"
-        # The hash of bytes is SipHash. That of a tuple is too regular to be added up.
+        # Hash the encoded entry, for which Python uses SipHash. The hashes of tuples are too
+        # regular, so different entries could have the same sum.
         return sum(map(hash, map(msgspec.msgpack.encode, self._db.execute(select))))
 
     def checksum(self) -> int:
@@ -96,8 +104,9 @@ class Contents:
         return self._sum(self._entries("main"))
 
     def shares_rows(self) -> bool:
-        """Return whether another request of the batch has changed one of the same source rows. The
-        document between the two requests is then in no state."""
+        """Return whether another request of the same batch has changed a row that the reverted one
+        has changed too, in a table whose triggers write this one. History has no state between the
+        two requests, so that row's document at that point is unknown."""
         for changes in self._sources:
             both = f"{changes.beside} b JOIN {changes.undo} u ON {changes.same_key('b', 'u')}"
             if self._db.execute(f"SELECT 1 FROM {both} LIMIT 1").fetchall():
@@ -105,14 +114,17 @@ class Contents:
         return False
 
     def compare(self) -> None:
-        """Find what the request's batch has changed. ``past`` and ``next`` must be attached."""
+        """Record this virtual table's entries before and after the reverted request's batch, for
+        :meth:`expected_change`. Those two states must be attached as ``past`` and ``next``."""
         for schema, sign, absent in (("past", 1, "insert"), ("next", -1, "delete")):
             for source, changes in enumerate(self._sources):
                 table = changes.table
                 doc = table.rowid if self._follows_rowid(changes) else table.key[0]
                 as_read = doc if doc in table.places else "ROWID"
                 if not any(as_read in trigger.reads[table.name] for trigger in self._triggers):
-                    continue  # A document can have the id of such a row only by chance.
+                    # No trigger reads the row's id, so a document can have the same id only by
+                    # chance.
+                    continue
                 for changed, n in ((changes.undo, "u.n"), (changes.beside, "NULL")):
                     self._db.execute(
                         f"INSERT INTO {self._owners} SELECT {sign}, t.{quoted(doc)}, {source}, {n} "
@@ -147,17 +159,20 @@ class Contents:
         return total
 
     def may_have_copied(self, changes: Changes) -> str:
-        """Return the condition that a later update of the row of the change ``u`` may have copied a
-        wrong value into this table, as when a draft is published. If the request itself has changed
-        the row's document, the checksum shows whether the value is replaced."""
+        """Return an SQL condition on the change to undo ``u``: a later update of its row may have
+        made a trigger copy the value that is being reverted into this virtual table, as when a
+        draft is published. If the request itself has changed the row's document, the checksum shows
+        whether the value is replaced."""
         table = changes.table.name
         updates = [it for it in self._triggers if (it.table, it.op) == (table, "update")]
         if not updates:
             return "FALSE"
-        read = {column for trigger in updates for column in trigger.reads[table]} - {"ROWID"}
+        columns_read = {column for trigger in updates for column in trigger.reads[table]} - {
+            "ROWID"
+        }
         changed = f"SELECT doc FROM {self._owned} GROUP BY doc, place, value HAVING sum(sign)"
         return (
-            f"{conflicts.has_any(conflicts.mask_of(changes, read), 'u')} AND u.n NOT IN ("
+            f"{conflicts.has_any(conflicts.mask_of(changes, columns_read), 'u')} AND u.n NOT IN ("
             f"SELECT n FROM {self._owners} WHERE source = {self._sources.index(changes)} "
             f"AND n NOT NULL AND doc IN ({changed}))"
         )

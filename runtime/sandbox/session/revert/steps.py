@@ -32,8 +32,9 @@ _KEY_CHARACTERS: Final = 120
 
 
 class Revert:
-    """One revert. It leaves temporary tables and settings behind, so its connection must not serve
-    a client afterwards. Methods raise :class:`Failed` and apsw.Error."""
+    """The state of one revert, from reading the log to putting the rows back. It leaves temporary
+    tables and settings behind, so its connection must not serve a client afterwards. Methods raise
+    :class:`Failed` and apsw.Error."""
 
     def __init__(self, db: Any, changed: ChangedRows, limits: Limits) -> None:
         self._db = db
@@ -45,33 +46,39 @@ class Revert:
         self._cookie: int | None = None
         """The schema cookie for which the revert was planned."""
         self._tables: dict[str, Changes] = {}
-        """The tables of the effect, their parents and their children, by names in lower case."""
+        """The changes of each table that the reverted request has written, and of the tables that
+        foreign keys link to those, keyed by the table's name in lower case."""
         self._own: list[Changes] = []
-        """The tables of the effect. Parents come before their children."""
+        """The changes of the tables that the reverted request has written. A table comes before
+        those whose foreign keys refer to it."""
         self._shadows: dict[str, list[Changes]] = {}
         """The shadow tables of each virtual table that only this request has changed."""
         self._contents: list[Contents] = []
         """The virtual tables that the request has changed, or that its tables' triggers write."""
         self._references: list[Reference] = []
         self._triggers: Triggers | None = None
-        """This is set once the recorded changes of the request are loaded."""
+        """The triggers of the tables in ``_own``. It is None until the recorded changes of the
+        reverted request are loaded."""
         self._pending: dict[str, LoggedRequest] = {}
-        """The requests that need a :class:`Compare`, by their names."""
+        """The requests whose changed rows were not recorded, by name. Each still needs a
+        :class:`Compare` step, which compares the states before and after it."""
 
         # What the other requests in the log have done.
         self._shared: set[str] = set()
-        """The tables in which the changes of other requests of the same batch cannot be told from
-        those of this one by comparing states."""
+        """The tables that other requests of the reverted request's batch have changed too, so that
+        comparing the states around the batch cannot show which changes are whose."""
         self._altered: dict[str, str] = {}
-        """The position of the later write that has altered a table, by its name in lower case."""
+        """Maps the lower-case name of a table to the position of the first later write that has
+        altered it or its triggers."""
         self._redefined: dict[str, str] = {}
-        """The same, without the tables that have only got other triggers."""
+        """Like ``_altered``, but without the writes that have changed only triggers."""
         self._virtual_writes = defaultdict[str, set[str]](set)
         """For each virtual table, the other requests of this batch or a later one that wrote it."""
         self._written_later: set[str] = set()
         """The ordinary tables that later requests have changed."""
         self._cancelled: set[str] = set()
-        """The later requests that were reverted, and their reverts."""
+        """The names of the later requests that were reverted, and of their reverts. Such a pair
+        cancels out, and causes no conflict."""
         self._reverted_by = ""
 
     # Reading the log.
@@ -94,7 +101,8 @@ class Revert:
 
     @contextmanager
     def _planning(self) -> Generator[None]:
-        """Write the temporary tables in one transaction."""
+        """Run a block that writes only the revert's temporary tables: in one transaction, with
+        foreign keys off, and without recording changes."""
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
         with self._changed.ignored(), self._db:
             yield
@@ -116,11 +124,12 @@ class Revert:
             parent = self._track(key.parent)
             if child is not None and parent is not None:
                 self._references.append(Reference(db, key, child, parent, self._redefined))
-        found = filter(None, map(self._track, self._effect.tables))
-        self._own = _parents_first([*found], self._references)
+        tracked = filter(None, map(self._track, self._effect.tables))
+        self._own = _parents_first([*tracked], self._references)
 
     def _track(self, name: str) -> Changes | None:
-        """Return the changes of a table, or None if there is no such table."""
+        """Return the :class:`Changes` for a table, which is created at the first call. Returns None
+        if there is no such table."""
         if name.lower() not in self._tables:
             try:
                 table = Table.of(self._db, name)
@@ -146,7 +155,8 @@ class Revert:
             if not effect.same_tables:
                 self._redefined.setdefault(name.lower(), request.position)
         is_cancelled = bool(effect.reverts) and self._cancels(request.name, effect)
-        # Triggers do not put the same bytes back into a virtual table, as a direct revert does.
+        # A later write to a virtual table is cancelled only by a revert that has restored the
+        # shadow tables directly. One that has used triggers leaves other bytes in them.
         for name in effect.virtual:
             if is_cancelled and effect.direct:
                 self._virtual_writes[name].discard(effect.reverts)
@@ -163,7 +173,8 @@ class Revert:
             self._pending[request.name] = request
 
     def _note_beside(self, request: str, effect: Effect) -> None:
-        """Take another request of the same batch, whose changes are also between the states."""
+        """Record the effect of another request in the reverted request's batch. Its changes also
+        appear when the states before and after that batch are compared."""
         self._shared.update(effect.tables)
         both = {*effect.virtual} & {*self._effect.virtual}
         if effect.direct or effect.schema or self._effect.direct or not effect.version:
@@ -175,7 +186,9 @@ class Revert:
                 changes.add_other(changes.beside, request, change, may_be_replaced=False)
 
     def _cancels(self, name: str, effect: Effect) -> bool:
-        """Take a later revert. If it has undone a later write, forget both, and return True."""
+        """Handle the later request ``name``, which is itself a revert. If it has undone a write
+        that came after the one being reverted now, the two cancel out: forget both, and return
+        True."""
         undone = effect.reverts
         if undone == self._target.name:
             self._reverted_by = name
@@ -190,7 +203,8 @@ class Revert:
         return True
 
     def _comparable(self, effect: Effect) -> list[str]:
-        """Return the tables of this revert in which a later effect has unrecorded changes."""
+        """Return the tables that matter to this revert and in which a later request has changed
+        rows without recording them. Those rows have to be found by comparing states."""
         names = self._tables.keys() - self._redefined.keys()
         return [name for name in effect.unrecorded if name.lower() in names]
 
@@ -207,7 +221,9 @@ class Revert:
             raise Failed("conflict", "the schema has changed during the revert: run it again")
 
     def _load(self) -> Triggers:
-        """Load the recorded changes of the request, and decide what else is needed."""
+        """Store the recorded changes of the reverted request in the temporary tables, and add the
+        request to ``_pending`` if others must be found by comparing states. Returns the triggers of
+        its tables."""
         effect = self._effect
         recorded = defaultdict[str, list[Row]](list)
         for change in orjson.loads(effect.rows or "[]") if effect.version else ():
@@ -222,7 +238,8 @@ class Revert:
             for number, name in enumerate(tables.virtual_tables(self._db))
             if name in effect.virtual or triggers.writing(name)
         ]
-        # The old bytes would be stale if triggers copy values from a table that has changed since.
+        # Restoring the shadow tables directly would give stale contents if triggers copy values
+        # from a table that has changed since.
         self._shadows = {
             name: self._shadow_tables(name)
             for name in effect.virtual
@@ -252,7 +269,8 @@ class Revert:
         return Pending(len(self._pending), next(iter(self._pending), ""), rows)
 
     def compare(self, step: Compare) -> Pending:
-        """The states around the request must be attached, as ``past`` and ``next``."""
+        """Find the unrecorded changes of one request, by comparing the states before and after it,
+        which must be attached as ``past`` and ``next``. Returns which requests still need this."""
         request = self._pending[step.request]
         effect = request.effect
         assert effect is not None
@@ -285,8 +303,9 @@ class Revert:
                 changes.find_rowids()
         db.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
 
-        # A virtual table that nobody else has written gets its old bytes, which needs no check. But
-        # those fit only if all rows come back as they were. Otherwise triggers have to do the work.
+        # If no other request has written a virtual table, its shadow tables are restored directly,
+        # which needs no check. But that is correct only if all rows come back as they were.
+        # Otherwise triggers have to update the virtual table.
         untouched = {it.name for it in self._contents if not self._virtual_writes[it.name]}
         untouched -= {*self._effect.virtual} - self._shadows.keys()
         result = None
@@ -306,8 +325,9 @@ class Revert:
         return result
 
     def _put_back_whole(self, untouched: set[str], *, foreign_keys: bool) -> Reverted | None:
-        """Call :meth:`_put_back`. If a row has a conflict or gets another row id, leave no trace of
-        the attempt, and return None."""
+        """Try to put all rows back exactly as they were, with :meth:`_put_back`. If a row has a
+        conflict or would get another row id, roll the attempt back, clear its conflicts, and return
+        None."""
         with suppress(Failed):
             result = self._put_back(untouched, skip=False, foreign_keys=foreign_keys)
             if not result.renumbered:
@@ -321,8 +341,9 @@ class Revert:
         return None
 
     def _put_back(self, untouched: set[str], *, skip: bool, foreign_keys: bool) -> Reverted:
-        """Put the rows back, in a transaction that stays open. The virtual tables in ``untouched``
-        get their old bytes. Triggers write the others, which are then checked."""
+        """Put the rows back, in a transaction that stays open. The shadow tables of the virtual
+        tables in ``untouched`` are restored directly. Triggers write the other virtual tables,
+        whose checksums are then verified."""
         db = self._db
         triggers = self._triggers
         assert triggers is not None
@@ -340,10 +361,10 @@ class Revert:
             with self._changed.ignored():
                 self._forget_statistics()
             writes = Writes(db, triggers)
-            if not (found := self._attempt(writes, shadows, foreign_keys=foreign_keys)):
+            if not (new_conflicts := self._attempt(writes, shadows, foreign_keys=foreign_keys)):
                 break
             self._roll_back()
-            self._mark(found, triggers, skip=skip)
+            self._mark(new_conflicts, triggers, skip=skip)
         for contents, before in checksums.items():
             if contents.checksum() - before != contents.expected_change():
                 raise self._not_undone(contents.name)
@@ -367,12 +388,13 @@ class Revert:
                 "ANALYZE main.sqlite_schema; ROLLBACK TO planner; RELEASE planner"
             )
 
-    def _mark(self, found: Iterable[Conflicts], triggers: Triggers, *, skip: bool) -> None:
-        """Leave out these changes, and all that later writes have overwritten. Without ``skip``,
-        raise :class:`Failed` for the first."""
+    def _mark(self, new_conflicts: Iterable[Conflicts], triggers: Triggers, *, skip: bool) -> None:
+        """Mark the changes in ``new_conflicts``, and all whose rows later writes have overwritten,
+        so that the revert leaves them out. Unless ``skip`` is set, raise :class:`Failed` if there
+        is any such change."""
         with self._planning():
-            for each in found:
-                conflicts.mark(self._db, each)
+            for of_table in new_conflicts:
+                conflicts.mark(self._db, of_table)
                 self._check_conflicts(skip=skip)
             for changes in self._own:
                 copied = [contents.may_have_copied(changes) for contents in self._contents]
@@ -383,13 +405,16 @@ class Revert:
     def _attempt(
         self, writes: Writes, shadows: list[Changes], *, foreign_keys: bool
     ) -> list[Conflicts]:
-        """Put back all rows that are not left out, or return new conflicts."""
+        """Try to put back all rows that have no conflict so far. Returns the new conflicts that
+        this has found. If there are any, the caller must roll the attempt back."""
         references = self._references
-        if found := [*chain.from_iterable(each.parents_in_use() for each in references)]:
-            return found
+        if new_conflicts := [
+            *chain.from_iterable(reference.parents_in_use() for reference in references)
+        ]:
+            return new_conflicts
         try:
-            if found := writes.undo([*self._own, *shadows]):
-                return found
+            if new_conflicts := writes.undo([*self._own, *shadows]):
+                return new_conflicts
         except (apsw.SQLError, apsw.CorruptError) as error:
             # This is how vec0 reports a duplicate key, and FTS5 the removal of an absent document.
             if (failure := failed(error).failure).type != "sql-error":
@@ -398,7 +423,8 @@ class Revert:
             raise self._irreversible(because, "conflict") from None
         return [
             *chain.from_iterable(
-                each.children_without_parents(enforced=foreign_keys) for each in references
+                reference.children_without_parents(enforced=foreign_keys)
+                for reference in references
             )
         ]
 
@@ -407,7 +433,8 @@ class Revert:
             if changes.count("conflict NOT NULL"):
                 raise self._irreversible(f"{changes.table.name} has changed since", "conflict")
         skipped = () if skip else chain.from_iterable(changes.skipped() for changes in self._own)
-        # The cause of a row that only follows another one is of no help.
+        # Report a row with a conflict of its own, and not one that is left out only because another
+        # row is.
         if (first := next((it for it in skipped if "left out" not in it.cause), None)) is None:
             return
         key = orjson.dumps(first.key).decode()[:_KEY_CHARACTERS]
@@ -424,10 +451,10 @@ class Revert:
 
     def _result(self, renumbered: int) -> Reverted:
         skipped: list[Skipped] = []
-        left = self._limits.result_bytes
+        bytes_left = self._limits.result_bytes
         for row in chain.from_iterable(changes.skipped() for changes in self._own):
-            left -= len(msgspec.json.encode(row))
-            if left < 0 or len(skipped) == self._limits.rows:
+            bytes_left -= len(msgspec.json.encode(row))
+            if bytes_left < 0 or len(skipped) == self._limits.rows:
                 break
             skipped.append(row)
         return Reverted(
@@ -454,13 +481,15 @@ class Revert:
 
 
 def _parents_first(own: list[Changes], references: list[Reference]) -> list[Changes]:
-    """Sort tables, so that a trigger that reads a row's parent finds it. A cycle is broken
-    anywhere."""
+    """Sort tables so that each comes after those to which its foreign keys refer. A trigger that
+    reads a row's parent then finds it. A cycle of references is broken at an arbitrary table."""
     ordered: list[Changes] = []
-    left = [*own]
-    while left:
-        waiting = {it.child for it in references if it.parent in left and it.parent is not it.child}
-        ready = [changes for changes in left if changes not in waiting] or left[:1]
+    remaining = [*own]
+    while remaining:
+        waiting = {
+            it.child for it in references if it.parent in remaining and it.parent is not it.child
+        }
+        ready = [changes for changes in remaining if changes not in waiting] or remaining[:1]
         ordered += ready
-        left = [changes for changes in left if changes not in ready]
+        remaining = [changes for changes in remaining if changes not in ready]
     return ordered

@@ -36,7 +36,8 @@ class Trigger(NamedTuple):
     op: str
     writes: set[str]
     reads: defaultdict[str, set[str]]
-    """The columns that it reads, by their tables. A row id without a column is ``ROWID``."""
+    """The columns that the trigger reads, keyed by their table. A row id that has no column as its
+    alias is listed as ``ROWID``."""
 
     @property
     def validates(self) -> bool:
@@ -48,13 +49,15 @@ class Trigger(NamedTuple):
 
 
 class Triggers:
-    """The triggers of some tables. Foreign keys must be off. Methods raise apsw.Error."""
+    """The triggers of the tables that a revert writes, with what each reads and writes. Foreign
+    keys must be off. Methods raise apsw.Error."""
 
     def __init__(self, db: Any, tables: Iterable[Table]) -> None:
         self._db = db
         self._all = [trigger for table in tables for trigger in _triggers_of(db, table)]
         self.checked: set[str] = set()
-        """The virtual tables that :meth:`firing` lets triggers write."""
+        """The virtual tables whose contents the revert verifies afterwards. :meth:`firing` lets
+        triggers write only these."""
 
     def _of(self, table: str, op: str) -> list[Trigger]:
         return [trigger for trigger in self._all if (trigger.table, trigger.op) == (table, op)]
@@ -63,27 +66,35 @@ class Triggers:
         return [trigger for trigger in self._all if table in trigger.writes]
 
     def joined(self, table: str) -> set[str]:
-        """Return the tables that the triggers which write ``table`` read, besides their own."""
+        """Return the tables that are read by the triggers that write ``table``, leaving out the
+        table on which each trigger is defined."""
         return {name for it in self.writing(table) for name in it.reads if name != it.table}
 
     def allows_reinsertion(self, table: str) -> bool:
-        """Return whether a delete and an insert may stand in for an update of a table that has
-        violated a unique index. Only the BEFORE triggers have validated that update."""
+        """Return whether an update of ``table`` that has violated a unique index may be replaced by
+        a delete and an insert. That is not so if an AFTER UPDATE trigger validates rows, because
+        only the BEFORE triggers have run for the failed update."""
         return not any(it.validates and it.is_after for it in self._of(table, "update"))
 
     def validates_before_writing(self, table: str) -> bool:
-        """Return whether the triggers of another table validate by this one, and also write it."""
+        """Return whether another table has both a trigger that reads ``table`` to validate rows,
+        and one that writes ``table``, as when an order is checked against the stock and then
+        deducted from it."""
         readers = {it.table for it in self._all if it.validates and table in it.reads}
         return any(it.table in readers - {table} for it in self.writing(table))
 
     def derives_rows(self, table: str) -> bool:
-        """Return whether an update of a table may write something that a revert does not follow."""
+        """Return whether an UPDATE trigger of ``table`` writes any table other than the virtual
+        tables in ``checked``. A later update may then have derived other rows from the values that
+        are being reverted."""
         return any(trigger.writes - self.checked for trigger in self._of(table, "update"))
 
     @contextmanager
     def firing(self, table: str, op: str) -> Generator[None]:
-        """Let the copies fire for one kind of statement. A transaction must be open, whose rollback
-        removes them after an error."""
+        """Within the ``with`` block, let temporary copies of the table's triggers for ``op``
+        (``insert``, ``update`` or ``delete``) fire, as far as they validate rows or write only
+        ``checked`` tables. A transaction must be open, whose rollback removes the copies after an
+        error."""
         copies = [it for it in self._of(table, op) if it.validates or it.writes <= self.checked]
         for trigger in copies:
             sql = _aborting(trigger)
@@ -110,8 +121,9 @@ def _aborting(trigger: Trigger) -> str:
 
 
 def _without_writes(name: str, sql: str) -> str:
-    """Return a trigger's text without the statements that write. If one of those has a RAISE, its
-    verdict is unknown, so the copy rejects the row."""
+    """Return a trigger's text without the statements that write. If such a statement contains a
+    RAISE, it is unknown whether the trigger would accept the row, so the returned trigger rejects
+    it."""
     words = [*map(str.lower, lexer.tokens(sql))]
     starts = [start for start, _ in lexer.spans(sql)]
     # A column, or the trigger itself, can also have the name "begin".
@@ -162,9 +174,9 @@ def _fired(db: Any, table: str, op: str, statement: str, texts: Mapping[str, str
                 fired[name].reads[accessed].add(column)
         return apsw.SQLITE_OK
 
-    usual, db.authorizer = db.authorizer, note
+    previous_authorizer, db.authorizer = db.authorizer, note
     try:
         db.execute(f"EXPLAIN {statement}", can_cache=False).fetchall()
     finally:
-        db.authorizer = usual
+        db.authorizer = previous_authorizer
     return [*fired.values()]

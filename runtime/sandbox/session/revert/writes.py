@@ -1,4 +1,5 @@
-"""Puts back the rows that have no conflict. Foreign keys and triggers must be off."""
+"""Undoes the changes of a reverted request that have no conflict. Foreign keys and triggers must be
+off."""
 
 from __future__ import annotations
 
@@ -15,17 +16,20 @@ from runtime.sandbox.session.revert.conflicts import Conflicts
 from runtime.sandbox.session.revert.triggers import Triggers
 
 _CHUNK: Final = 1024
-"""The changes in one statement. If that violates a constraint, each is tried alone."""
+"""The number of changes that one statement undoes. If the statement violates a constraint, each of
+its changes is tried alone."""
 _IN_CHUNK: Final = "u.n BETWEEN ?1 AND ?2 AND u.conflict IS NULL"
 _DUPLICATE: Final = "UNIQUE constraint failed"
 
 _Failures = dict[int, str]
-"""SQLite's error for each change that has violated a constraint, by its number."""
+"""Maps the number of each change whose undoing has violated a constraint to SQLite's error
+message."""
 
 
 class Writes:
-    """One attempt, within a transaction. It also writes the temporary tables, so after a conflict
-    all of it has to be rolled back. Methods raise apsw.Error."""
+    """One attempt to undo the changes, within an open transaction. It also writes the revert's
+    temporary tables, so after a conflict the whole transaction has to be rolled back. Methods raise
+    apsw.Error."""
 
     def __init__(self, db: Any, triggers: Triggers) -> None:
         self._db = db
@@ -39,7 +43,8 @@ class Writes:
         failures = {changes: _Failures() for changes in tables}
         for changes in reversed(tables):
             failures[changes] |= self._delete(changes, "insert")
-        # A trigger that checks an order against the stock must not see that order deducted already.
+        # Update these tables last. For example, a trigger that checks a restored order against the
+        # stock must not see a stock from which that order is already deducted.
         deferred = [it for it in tables if self._triggers.validates_before_writing(it.table.name)]
         for changes in tables:
             if changes not in deferred:
@@ -55,11 +60,11 @@ class Writes:
         table = changes.table
         if table.has_separate_rowid:
             columns = table.rowid
-            found = "rid"
+            stored_key = "rid"
         else:
             columns = ", ".join(quoted(column) + table.collate(column) for column in table.key)
-            found = ", ".join(changes.keys)
-        rows = f"SELECT {found} FROM {changes.undo} u WHERE {_IN_CHUNK} AND op = '{op}'"
+            stored_key = ", ".join(changes.keys)
+        rows = f"SELECT {stored_key} FROM {changes.undo} u WHERE {_IN_CHUNK} AND op = '{op}'"
         with self._triggers.firing(table.name, "delete"):
             return self._run(
                 changes, op, f"DELETE FROM {changes.name} WHERE ({columns}) IN ({rows})"
@@ -146,7 +151,8 @@ class Writes:
     # Chunks.
 
     def _chunks(self, changes: Changes, op: str) -> list[tuple[int, int]]:
-        """Return the first and last number of each chunk that has changes of this kind."""
+        """Divide the numbers of the changes of the kind ``op`` that have no conflict into ranges of
+        at most :data:`_CHUNK`, and return the first and last number of each range."""
         select = f"SELECT min(n), max(n) FROM {changes.undo} WHERE op = ? AND conflict IS NULL"
         first, last = self._db.execute(select, (op,)).get
         starts = () if first is None else range(first, last + 1, _CHUNK)
@@ -170,7 +176,7 @@ class Writes:
         try:
             self._db.execute(sql, chunk)
         except apsw.ConstraintError as error:
-            if not self._db.in_transaction:  # A trigger has ended it, with OR ROLLBACK.
+            if not self._db.in_transaction:  # A trigger's OR ROLLBACK has ended the transaction.
                 raise
             if first == last:
                 return {first: str(error)}
@@ -184,10 +190,13 @@ def _with_bits(changes: Changes, mask: str) -> Iterator[tuple[str, str, str]]:
 
 
 def _resolution(changes: Changes) -> str:
-    """Return the clause that keeps a table's ``ON CONFLICT REPLACE`` from deleting a later row. It
-    is left out otherwise, because it would also override the clauses in triggers."""
-    declares_one = any(token.lower() == "conflict" for token in lexer.tokens(changes.table.sql))
-    return "OR ABORT" if declares_one else ""
+    """Return ``OR ABORT`` if the table declares an ON CONFLICT clause, because REPLACE could delete
+    a row that was written later. Otherwise return an empty string, because ``OR ABORT`` would also
+    override the conflict clauses in triggers."""
+    has_conflict_clause = any(
+        token.lower() == "conflict" for token in lexer.tokens(changes.table.sql)
+    )
+    return "OR ABORT" if has_conflict_clause else ""
 
 
 def _by_error(changes: Changes, failures: _Failures) -> Iterator[Conflicts]:

@@ -1,4 +1,4 @@
-"""``manage.py in_tenant NAME COMMAND …``"""
+"""``manage.py in_tenant NAME COMMAND …`` runs another management command in one tenant."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false

@@ -44,8 +44,8 @@ class _AtomicMigrate(migrate.Command):
             self._transaction.enter_context(connection.constraint_checks_disabled())
             self._transaction.enter_context(transaction.atomic(self._using))
             records = set(MigrationRecorder(connection).migration_qs.values_list("app", "name"))
-            own = migration.replaces or [(migration.app_label, migration.name)]
-            is_applied = any(tuple(key) in records for key in own)
+            migration_keys = migration.replaces or [(migration.app_label, migration.name)]
+            is_applied = any(tuple(key) in records for key in migration_keys)
             if is_applied == (action == "apply_start"):
                 raise CommandError(f"another process has run {migration} meanwhile")
         elif action in ("apply_success", "unapply_success"):
@@ -69,7 +69,8 @@ class Command(BaseCommand):
     def handle(self, *_: Any, **options: Any) -> None:
         using = options["database"]
         list_tenants(using=using)  # A wrong setting or key is reported before anything changes.
-        # A migration that fails on one of these two would fail everywhere, so it ends the command.
+        # Migrate the project's own database and the template first. A migration that fails on
+        # either would fail on all tenants, so its error ends the command.
         self._migrate(None, options)
         self._migrate(template_of(connections[using]), options)
 
@@ -86,7 +87,7 @@ class Command(BaseCommand):
                     if exists(name, using=using):
                         failed.append(name)
                         self.stderr.write(f"{name}: {type(error).__name__}: {error}")
-        total = len(tenants)  # Those that were dropped meanwhile do not count.
+        total = len(tenants)  # Tenants that were dropped meanwhile do not count.
         if failed:
             raise CommandError(
                 f"{len(failed)} of {total} tenants have failed. Fix them, and run this again"
