@@ -82,6 +82,7 @@ async def until_balanced(nodes: list[Node], *, gap: int) -> None:
             await trio.sleep(THINK_S)
 
 
+@pytest.mark.long
 async def test_busy_cluster_balances_after_a_restart_and_growth_and_fails_no_request(
     tmp_path: Path,
 ) -> None:

@@ -118,6 +118,7 @@ async def test_a_command_counts_durations_from_the_time_of_the_cluster(
     assert b"expired" not in listed.stdout
 
 
+@pytest.mark.long
 async def test_only_a_majority_of_the_clocks_lets_anything_expire(tmp_path: Path) -> None:
     bucket = tmp_path / "bucket"
     bucket.mkdir()

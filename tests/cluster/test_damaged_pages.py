@@ -99,6 +99,7 @@ async def test_damage_in_a_large_hibernating_replica_is_repaired_without_a_query
     assert not any(node.count(event("replica damaged")) for node in intact)
 
 
+@pytest.mark.long
 async def test_damaged_snapshot_of_a_leader_does_not_spread_to_a_new_member(tmp_path: Path) -> None:
     """Nobody reads the damaged page, so only the sender and the receiver of the snapshot can notice
     it. Then the last member that never had the damage is lost too."""

@@ -129,6 +129,7 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
 
 
 @pytest.mark.tools
+@pytest.mark.long
 async def test_follower_catches_up_after_a_failed_write_has_deadlocked_its_leaders_pipeline(
     tmp_path: Path,
 ) -> None:

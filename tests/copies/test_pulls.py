@@ -134,6 +134,7 @@ def test_clients_that_never_read_do_not_stop_another_tenants_copy(tenant: Tenant
     assert rows_in(copy, "SELECT id, length(v) FROM t") == [["a", 1], ["z", 9_000_000]]
 
 
+@pytest.mark.long
 def test_copies_follow_a_repair_without_history_with_few_pages(tmp_path: Path) -> None:
     settings = {"database": {"replace_after": "5s"}, "history": {"keep": 0}}
     with blocking_cluster(tmp_path, 4, gateway={"workers": 2}, **settings) as nodes:

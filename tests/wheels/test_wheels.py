@@ -213,6 +213,7 @@ def test_R66_installed_wheels_serve_with_the_commands_of_the_container_file_and_
 
 
 @pytest.mark.tools
+@pytest.mark.long
 def test_systemd_accepts_the_unit_and_its_environment_reaches_the_bucket(tmp_path: Path) -> None:
     """The node runs with only the variables that systemd would give it."""
     (tmp_path / "opt").mkdir()
@@ -280,6 +281,7 @@ def test_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
     on_hosts(root, "compose")
 

@@ -54,6 +54,7 @@ def test_setting_that_a_release_does_not_know_is_no_difference() -> None:
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_rolling_change_of_settings_fails_nothing_and_is_named(tmp_path: Path) -> None:
     async with cluster(tmp_path, discovery={"health_check_interval": "10s"}) as nodes:
         changed = nodes[2]

@@ -474,6 +474,7 @@ def contents(prefix: Prefix) -> bytes:
     return b"".join([*plain, *(stored.name.encode() for stored in found[2])])
 
 
+@pytest.mark.long
 async def test_secret_is_rotated_once_every_node_has_the_new_key(
     tmp_path: Path, directory: str
 ) -> None:
@@ -512,6 +513,7 @@ async def test_secret_is_rotated_once_every_node_has_the_new_key(
             objects.read(stored)
 
 
+@pytest.mark.long
 async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_there(
     tmp_path: Path, directory: str
 ) -> None:
