@@ -36,10 +36,12 @@ class Config:
     max_databases: int = 100
     """How many databases may be awake on this node at once. Each of them takes one *slot*."""
     starts: int = 4
-    """How many rqlited processes may be starting on this node at once, unless it lags."""
+    """How many rqlited processes may be starting on this node at once. An overloaded node allows
+    fewer, and starts for which a client waits may exceed it (``limits.FOLLOWED_STARTS``)."""
     replace_after: int = 0
-    """A member is replaced once its node has been down this long (R44). If this is 0, a member is
-    replaced only when its node is retired."""
+    """A member is replaced once its node has been down or unhealthy this long (R44). If this is 0,
+    a member on such a node is not replaced just because time passes, but the operator can retire
+    the node."""
     rebalance_after: int = 0
     """Replicas move to nodes that have fewer, once the cluster has been healthy for this long. If
     this is 0, replicas are never rebalanced."""
@@ -47,8 +49,8 @@ class Config:
     """How long the other nodes wait for this one to return from a planned stop, before they may
     replace its replicas (R68)."""
     wake_behind: int = 0
-    """A hibernating database whose sealed file is read often is woken in the background after this
-    delay. If this is 0, such reads cause no wake (R39)."""
+    """A hibernating database can be read from its file, without a wake. If that happens often, it
+    is woken in the background after this delay. If this is 0, such reads cause no wake (R39)."""
     stop_timeout: int = 5 * limits.SECOND
     """How long an rqlited may take to exit after SIGTERM, before it gets SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE

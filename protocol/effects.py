@@ -17,6 +17,11 @@ Most actions name a database by ``incarnation``, which identifies one life of it
 ``internal``, its internal name (:mod:`protocol.ids`). A ``run`` is the number of one start of an
 rqlited process. The effects that gateway workers receive unchanged are defined in
 :mod:`protocol.workers`.
+
+A *generation* is one of the Raft groups that a database has, one after the other, and its *origin*
+is the data with which it begins. A database's *history* is the archive of its writes, which each
+member keeps and uploads to the backup's *bucket*. A *seal* certifies that the replicas of a
+hibernating database are identical, up to a certain Raft index.
 """
 
 from __future__ import annotations
@@ -102,7 +107,9 @@ class Start:
     node_id: str
     join: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
-    """The peer ids of the database's other members, from which a bootstrap fetches the origin."""
+    """The peer ids of the database's other members, in every mode. A bootstrap fetches the origin
+    from them. Their number also shows the runtime whether the database is replicated, and so
+    whether it may kill this replica on a full disk, or have it rebuilt after damage."""
     votes: bool = True
     """If false, the member joins as a non-voter."""
     incomplete: bool = False
@@ -377,8 +384,9 @@ class RemoveReplica:
     internal: str
     incarnation: str
     record: Record | None = None
-    """The database's last record, if this node was a member. Each acknowledged write is on a
-    majority of the members that this record lists."""
+    """The database's last record. Each acknowledged write is on a majority of the members that it
+    lists. It is None if the directory belongs to no replica any more, or is given up because its
+    data differs from that of the other members."""
     log: Literal["complete", "partial", "unstarted"] = "partial"
     """The state of the replica's Raft log. A ``partial`` log may lack entries that this member has
     acknowledged. ``unstarted`` means that there is no log, because this member has not bootstrapped

@@ -28,8 +28,8 @@ _INTERNAL = re.compile(r"((?:[a-z0-9-]|__)+)_([a-z0-9][a-z0-9_-]*)")
 
 
 class InvalidName(ValueError):
-    """The name of an application or of a database is invalid (R3). The error's message may be shown
-    to a client."""
+    """The name of an application or of a database is invalid, or a pattern of names, or an internal
+    name (R3). The error's message may be shown to a client."""
 
 
 def _valid(kind: str, text: object) -> str:

@@ -11,6 +11,11 @@ exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
 :class:`protocol.effects.Described`.
 
 The inputs that gateway workers send are defined in :mod:`protocol.workers`.
+
+An *incarnation* is one life of a database's name, from its creation to its drop. A *generation* is
+one of the Raft groups that a database has, one after the other, and its *origin* is the data with
+which it begins. A database's *history* is the archive of its writes, which each member keeps and
+uploads to the backup's *bucket*. A *position* is a generation and a Raft index in it.
 """
 
 from __future__ import annotations
@@ -319,7 +324,8 @@ class DropDatabase:
     incarnation: str
     without_data: tuple[str, ...] = ()
     sent: int = 0
-    """When the request was sent, on the clock of ``now``, or 0 if that is unknown."""
+    """When the request was sent, on the clock of ``now``, or 0 if that is unknown. A request that
+    is older than ``limits.DROP_STALE`` is rejected."""
 
 
 @frozen
@@ -483,8 +489,8 @@ class ProcessExited:
     cause: Cause
     detail: str = ""
     wal_empty: bool = False
-    """Whether the replica's ``db.sqlite-wal`` is absent or empty after the exit, as a seal requires
-    (P34)."""
+    """Whether the replica's ``db.sqlite-wal`` is absent or empty after the exit. Only then may the
+    database file be read on its own while the database hibernates (P34)."""
 
 
 @frozen

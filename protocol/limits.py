@@ -2,6 +2,13 @@
 
 Times are integer µs on the node's monotonic clock. The values that an operator can set are in
 :class:`protocol.config.Config`.
+
+The *directory* has a *record* of each database, with its members. Every node keeps a copy in its
+*store*, which is its metadata database, and is *syncing* after each start until it has merged the
+copies of a majority. The *coordinator* of an operation is the node that runs it. As in Paxos, it
+first needs the *promises* of a majority: for an *epoch* (a ballot number) of a database, or for the
+name of a new one. Each awake database takes one *slot* of ``max_databases``, and a node without a
+free slot is *full*. A node *lags* if it is so busy that it handles its timers late.
 """
 
 from __future__ import annotations
@@ -31,7 +38,8 @@ WHY_REPLICA_COUNTS: Final = (
 )
 MISMATCH_SHOWN: Final = 600 * SECOND
 """For how long the status reports a node that was rejected because its protocol version does not
-fit the cluster's (P75)."""
+fit the cluster's (P75). A node that is already part of the cluster is reported without a time
+limit."""
 KNOWN_NODES: Final = 250
 """The maximum number of nodes in one cluster."""
 RETIRED: Final = 250
@@ -47,7 +55,8 @@ BOOKMARKS: Final = 16
 BOOKMARK_NAME: Final = 40
 """The maximum number of characters in the name of a bookmark."""
 KEYS_PAGE: Final = 100
-"""How many API keys are sent at a time, in one message to another node or to a gateway worker."""
+"""How many API keys are sent in one message to another node or to a gateway worker. The limits of
+applications are sent to other nodes in pages of the same size."""
 PEER_BYTES: Final = 56
 """The encoded size of a peer id in a message: 52 characters, and a few bytes for their length."""
 WAITERS: Final = 10_000
@@ -98,7 +107,8 @@ HANDOVER_RETRY: Final = 500 * MILLISECOND
 """When a stopping node has had to cancel the handover of a database, it serves the waiting requests
 for this long before it tries again."""
 HANDOVERS_AT_ONCE: Final = 6
-"""A stopping node hands over the leadership of at most this many databases at a time."""
+"""A stopping node hands over the leadership of at most this many databases at a time. Handovers
+that are only waiting for a long transaction do not count."""
 HANDOVER_FORCED_BACKOFF: Final = 40 * SECOND
 """A leader that is to be removed from its database backs off after each failed handover. Once that
 backoff has grown to this time, at the third attempt, the handover is *forced*: it goes on although
@@ -187,9 +197,9 @@ HEADROOM: Final = 10
 bytes divided by this number. A new replica may not use that space. Otherwise the replicas that
 leave one full disk would fill the next."""
 TRAIL: Final = 16
-"""For how many of a node's earlier processes its store remembers the count of promises, by which
-peers detect a rollback. A peer that last saw a still older process compares its count with the
-store's current one instead."""
+"""A store counts its node's promises, and remembers the final count of this many earlier runs of
+the node. A peer that has seen a higher count for one of those runs knows that the store was rolled
+back. A count from a still older run is compared with the store's current count."""
 LOST_PROMISES_BATCH: Final = 500
 """The maximum number of databases in one request for the other members' promises, which a node
 sends after it has lost its store."""
@@ -230,9 +240,9 @@ this long for each node of the cluster, but at least ``HEALTH_ROUND``."""
 SILENT_ROUNDS: Final = 3.5
 """A node whose last health report is this many rounds old counts as unreachable."""
 BLAMED_ROUNDS: Final = 4
-"""A node counts as degraded by a broken link once its peers have blamed it for this many health
-rounds in a row. The wait is needed because a node that returns does not connect to all its peers at
-once."""
+"""If two nodes cannot reach each other, a third node blames one of them. That one counts as
+degraded once it has been blamed for this many health rounds in a row. The wait is needed because a
+node that returns does not connect to all its peers at once."""
 HUNG_SYNC: Final = 2500 * MILLISECOND
 SYNCS_KEPT: Final = 17
 SLOW_SYNC: Final = 100 * MILLISECOND
@@ -280,8 +290,9 @@ spends most of its time waiting for the check of the old leader."""
 RAFT_PORT_TIMEOUT: Final = 1 * SECOND
 """A member that takes longer to respond at its Raft port counts as unreachable."""
 YIELDED_ROUNDS: Final = 8
-"""A member on a node that should not lead, such as an unhealthy or stopping one, skips this many of
-its pre-votes so that another member can win. That takes about 7 s."""
+"""A member on a node that should not lead, such as an unhealthy or stopping one, skips up to this
+many of its pre-votes so that another member can win. That takes about 7 s. It skips fewer if the
+healthy members cannot elect a leader without it."""
 UNANSWERED_ROUNDS: Final = 5
 """If no majority has responded to this many pre-votes in a row, which takes about 4 s, the
 candidate contacts the members' rqlited directly at their Raft ports."""
@@ -293,8 +304,9 @@ machine for a while. That pause is this long for each ``LAG_STEP`` of its lag.""
 PAUSE_RETRY: Final = 1 * SECOND
 """If an unused rqlited cannot be paused yet, its node tries again after this time."""
 RECHECK_INTERVAL: Final = 30 * MILLISECOND
-"""When a node has come back, the leaders check their followers on that node again. The checks of
-two databases are this far apart, so that they do not all run at once."""
+"""With each heartbeat of a node, the leaders check those of their followers there again that were
+behind or unreachable. The checks of two databases are this far apart, so that they do not all run
+at once."""
 LEASE_PROMISE: Final = 400 * MILLISECOND
 """A member that grants its leader a read lease promises to support no other candidate for this
 long."""
@@ -302,8 +314,9 @@ READ_LEASE: Final = 350 * MILLISECOND
 """For how long a leader serves default reads under a lease, counted from its request for that
 lease. It is shorter than ``LEASE_PROMISE``, to allow for clocks that run at different speeds."""
 LEASE_SHARED: Final = 10 * MILLISECOND
-"""A node sends each other node at most one request for a read lease within this time, because one
-request covers all databases that it leads."""
+"""For this long after a node has requested a read lease from another node, it sends that node no
+further request, because one covers all databases that it leads. The exception is a database whose
+leader it has become since."""
 SUPPORT_USABLE: Final = (PRE_VOTE_WINDOW << ELECTION_DOUBLINGS) + CAMPAIGN_DELAY
 """A candidate may begin its campaign at most this long after it has requested the pre-vote. The
 setting ``leader_timeout`` is added to this time and to ``SUPPORT_BINDS``, because a pre-vote may
@@ -334,7 +347,8 @@ much more time for the strong read that precedes the commit."""
 COMPARE_WINDOW: Final = 9 * SECOND
 """How long the coordinator of a hibernation waits for the digests of all replicas."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
-"""The time allowed for the snapshot before a hibernation, plus a part that grows with the size."""
+"""The time allowed for the snapshot of a small database before its hibernation. A larger one gets
+more, at the rate ``SLOWEST_COPY``."""
 SLOWEST_COPY: Final = 20
 """The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a snapshot
 grows with the size of the database at this rate."""
@@ -393,7 +407,8 @@ before it takes effect. That member may still lead, and its read lease must expi
 is longer than ``LEASE_PROMISE`` (P80)."""
 ORPHAN_GRACE: Final = 1800 * SECOND
 """A directory on this node's disk that belongs to none of its replicas is removed only if a scan
-still finds it this long after it was first noticed."""
+still finds it this long after it was first noticed. If the node sees its database being dropped, it
+does not wait."""
 KILL_GRACE: Final = 500 * MILLISECOND
 """How long a stopping rqlited has before SIGKILL, once a client or an operator waits for its
 exit."""
@@ -433,11 +448,12 @@ BURST: Final = 3 * SECOND
 """A queue is *standing* once it has kept requests waiting for this long. Until then it holds a
 burst, which is served completely (:func:`protocol.congestion.is_standing`)."""
 STANDING_LENGTH: Final = 3
-"""A queue with fewer requests is never standing, because on a slow machine a single wake with its
-eviction takes longer than ``BURST``."""
+"""A queue with fewer requests is never standing, because on a slow machine even a single wake takes
+longer than ``BURST`` if another database must hibernate first."""
 STANDING_WAIT: Final = 4 * SECOND
 """A request that finds a standing queue, which shows an overload, waits at most this long for its
-wake or creation to begin. Then it is rejected as ``busy``."""
+wake or creation to begin, if CPU time is short. Then it is rejected as ``busy``. A request that
+lacks only a slot has the usual ``ROOM_DEADLINE``."""
 KEPT_PART: Final = 10
 """One application cannot take all slots of ``max_databases``: up to one slot in this many is
 reserved for the databases of other applications."""
@@ -465,7 +481,8 @@ less the time for the wake. With a longer wait, a long queue would only wake dat
 have just left."""
 ROOM_WAITING: Final = 64
 """How many requests may wait on one node for their wakes or creations to be admitted. Further
-requests are rejected at once, unless their application has none in the queue."""
+requests are rejected at once. The limit is twice as high for an application that has none in the
+queue."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database that was used within this time is not put to sleep to make room for another one."""
 SLEEP_REQUEST_TTL: Final = 3 * SECOND
@@ -532,12 +549,13 @@ BOUNDLESS: Final = 1 << 62
 measured yet."""
 DAMAGED: Final = 5
 """A replica counts as damaged once its rqlited has crashed this many times in a row, if the last
-crash came before it was ready."""
+crash came before it was ready. It is then rebuilt, so this applies only to databases with at least
+three members."""
 REBUILD_TRIES: Final = 3
 """A member whose data seemed damaged requests a new copy. After this many join requests without
 success, it tries to start on its own data again."""
 REBUILD_UNANSWERED: Final = 5
-"""After this many join requests without a response, a member with an incomplete copy starts without
+"""After this many join requests without a response, a voter with an incomplete copy starts without
 the leader's order, because the others may need its vote to elect a leader. The requests must
 together take longer than ``REBUILD_WINDOW``, or a slow leader's order would always come too
 late."""

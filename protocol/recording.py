@@ -50,8 +50,8 @@ class RecordingError(ValueError):
 
 
 class EmptySegment(RecordingError):
-    """The segment has nothing to replay, because the node crashed before it had written the first
-    step."""
+    """The segment has nothing to replay, because it ends within its header or its checkpoint, as
+    after a crash of the node just when it began the segment."""
 
 
 @frozen

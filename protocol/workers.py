@@ -3,6 +3,11 @@
 :mod:`protocol.inputs` and :mod:`protocol.effects` include them, and their rules apply here too.
 They have a file of their own so that a worker need not import all other inputs and messages, which
 would make its start a fifth slower.
+
+A database's *gate* admits queries to this node's replica while it is open. A *sealed file* is the
+database file of a hibernating replica, which workers may read without a wake. A *default read* is
+one for which the client has chosen no level of consistency. The leader serves it by itself while it
+has a *read lease*, during which no other member can be elected.
 """
 
 from __future__ import annotations
@@ -243,5 +248,5 @@ class Described:
     """The database's phase, or None if the database was dropped."""
     token_generation: int = 0
     restored: int = 0
-    """The number of the generation that began with the database's last restore or recovery, or 0 if
-    it has had none."""
+    """The number of the generation (the Raft group) that began with the database's last restore or
+    recovery, or 0 if it has had none."""

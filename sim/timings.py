@@ -3,6 +3,11 @@ between which each time is drawn uniformly.
 
 The figures for rqlited were measured (two cores, loopback, rqlited 8.26.7). The store's commit, a
 snapshot, a node's start and ``CONNECT`` are estimates. None was tuned to make a scenario pass.
+
+A node's *gateway* takes clients' queries, in processes that are called *workers*. A *read lease*
+lets a worker read the leader's files without going through the Raft log. A follower *stands in* for
+an unreachable leader's gateway by running queries itself. A database's *history* is the archive of
+its Raft entries and snapshots, and a node's *store* has its durable metadata.
 """
 
 from __future__ import annotations
@@ -176,9 +181,11 @@ STAND_IN_TTL: Final = 5 * SECOND
 """How long a gateway sends queries to a follower that stands in for the leader, before it searches
 for the leader again."""
 APPLY_TIMEOUT: Final = 1 * SECOND
-"""How long a member waits for its replica to apply a committed entry. This is an estimate."""
+"""How long a query waits for the local replica to apply a committed entry that it depends on,
+before that attempt fails. This is an estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
-"""A local rqlited that does not respond for this long counts as stalled."""
+"""If the local rqlited of a replicated database does not respond for this long, the gateway tries
+its queries on the other members."""
 LEASE_RENEWAL: Final = 175 * MILLISECOND
 """If a worker's read lease expires within this time, a read makes the worker request the next lease
 from its node."""

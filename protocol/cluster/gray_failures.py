@@ -159,7 +159,7 @@ class Detector:
         return self.verdicts.get(self._me) if is_slow or self._now < self._held_until else None
 
     def _serves(self, peer: Peer, report: HealthReport) -> bool:
-        """Return whether a load balancer can use this peer."""
+        """Return whether this peer can serve clients: it is not syncing, stopping or degraded."""
         is_up = not self._state.peers[peer].syncing and peer not in self._state.away
         return is_up and report.degraded is None
 

@@ -9,6 +9,9 @@ The set shrinks only when an operator retires a node (P64). Retired nodes form a
 concurrent retirements converge. Retirement needs no majority, because the dead nodes may have been
 one. So retiring a node that is only partitioned splits the cluster. A retired node is
 ignored, and stops when it learns of it. If two nodes retire each other, at most one goes on.
+
+A node's *store* is its metadata database. It is *whole* if it has all promises that the node has
+ever made. A new store becomes whole when it has first synced with a majority.
 """
 
 from __future__ import annotations
@@ -168,7 +171,7 @@ def write(turn: Turn, row: Known) -> None:
 
 def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...] = ()) -> bool:
     """Return whether the members that are neither retired nor ``without_data`` are too few for a
-    quorum. If so, the database can never serve or change again."""
+    quorum. If so, the database cannot serve again unless an operator recovers it."""
     return not enough({*record.peers}.difference(state.retired, without_data), record)
 
 

@@ -175,7 +175,8 @@ def on_connected(turn: Turn, peer: Peer) -> None:
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
-    """Record a heartbeat. Returns False if the sender is of another cluster, or is not admitted."""
+    """Record a heartbeat. Returns False if it is ignored: the sender is of another cluster or is
+    retired, the two nodes' protocol versions do not fit, or the cluster has too many nodes."""
     if beat.cluster != turn.state.config.cluster:
         rejected = turn.state.rejected_peers
         if sender not in rejected and len(rejected) < limits.KNOWN_NODES:

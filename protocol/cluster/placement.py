@@ -29,8 +29,8 @@ class Rank(NamedTuple):
     same_zone: int
     """How many other replicas of the database are in the node's zone."""
     full: bool
-    """Whether the node has at most one free slot of ``max_databases``, so that the start may evict
-    another database."""
+    """Whether the node has at most one free slot of ``max_databases``, so that starting the replica
+    may force another database to hibernate."""
     load: int
     """The number of the node's replicas, plus its stored bytes in units of
     ``BYTES_PER_REPLICA``."""

@@ -104,8 +104,9 @@ def on_boot(turn: Turn, boot: Boot) -> None:
 
 
 def _see_records(turn: Turn) -> None:
-    """Add the creation of each stored record to the causal context. The context's rows may lack
-    some of them if the node's last process ended while it was syncing (P20)."""
+    """Add the creation of each stored record to the causal context, which is the set of the
+    creations that this node has seen. The context's rows may lack some of them if the node's last
+    process ended while it was syncing (P20)."""
     state = turn.state
     for dot in sorted(dot for dot in state.dots if dot not in state.context):
         turn.see(dot)

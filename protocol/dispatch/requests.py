@@ -278,8 +278,8 @@ def on_used(turn: Turn, report: Used) -> None:
 
 
 def on_gate_ack(turn: Turn, ack: GateAck) -> None:
-    """Record a worker's acknowledgement of the gate. Only an acknowledgement of the gate's current
-    generation counts (P30)."""
+    """Record that a worker has opened or closed the gate, which admits queries to the replica. Only
+    the acknowledgement of the gate's latest change counts (P30)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if (
         replica is None

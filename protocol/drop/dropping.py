@@ -360,9 +360,9 @@ def on_exit(turn: Turn, replica: Replica) -> None:
 
 
 def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
-    """Handle the deadline of a prepared drop. On the coordinator it means that a majority has
-    prepared, and that any other leader's lease has expired. On another member it means that the
-    outcome is overdue, so that member requests an epoch, and the responses show the outcome."""
+    """Handle the deadline of a prepared drop. If this node coordinates the drop and enough members
+    have prepared it, any other leader's read lease has expired by now, so announce the drop.
+    Otherwise the outcome is overdue, so request an epoch, whose responses show the outcome."""
     if replica.drop.round is not None and _stopped(replica, replica.drop.round):
         _announce(turn, replica)
         return

@@ -1,7 +1,9 @@
 """Proves that a sealed copy is up to date, so that a read need not wake the database (R39).
 
-The copy has everything that was acknowledged before the sleep, so it is current unless the database
-has woken since. One round trip proves that (P35):
+The *sealed copy* is the database file of a hibernating replica, certified to equal those of the
+other members. The seal has the sleep's *epoch*, which is a ballot number as in Paxos. The copy has
+everything that was acknowledged before the sleep, so it is current unless the database has woken
+since. One round trip proves that (P35):
 
     this node     to every member: do you sleep under this seal?
     a majority    yes: I have promised no higher epoch, and know no newer members

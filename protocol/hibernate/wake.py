@@ -3,7 +3,12 @@
 - A wake intent names the sleep that it ends, so a late one cannot end a newer sleep (P40).
 - A member fences an epoch and starts at once. The next promised epoch records ``active`` (P41).
 - A member without a quorum wakes the others. One that sleeps while the others run starts (P33).
-- A wake respects ``max_databases``, and many waiting clients cause only one."""
+- A wake respects ``max_databases``, and many waiting clients cause only one.
+
+A *wake intent* is the message that requests the members to start. It identifies the sleep by its
+*epoch*, which is a ballot number as in Paxos. A member *fences* an epoch by promising it to nobody.
+A database is *sealed* if its replicas were found identical, so that it can be read without a wake.
+"""
 
 from __future__ import annotations
 

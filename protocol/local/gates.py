@@ -82,7 +82,8 @@ def idle_interval(timeout: int) -> int:
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
     """Schedule the next check of whether the database is idle enough to hibernate. There are four
     checks within each hibernation timeout, and one at its end. A paused replica is checked only at
-    the end, because earlier checks would find nothing new."""
+    the end, because earlier checks would find nothing new. While an early hibernation is requested,
+    the checks come every ``PROBE_RETRY`` instead."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
@@ -144,6 +145,6 @@ def on_exit(replica: Replica) -> None:
 
 
 def distrust_files(replica: Replica) -> None:
-    """Forget that the replica's files are unchanged since their seal, because an rqlited may have
-    run on them."""
+    """Stop assuming that the replica's files are as its last hibernation left them, because an
+    rqlited may have run on them since. They may then not be read during the next start."""
     replica.gate.readers.pristine = None

@@ -42,8 +42,9 @@ def end_round(turn: Turn, replica: Replica) -> None:
 
 
 def end_rest(turn: Turn, replica: Replica) -> None:
-    """Stop checking whether the other members hibernate too. That is settled once the replica
-    starts, its generation ends, or a newer record confirms the hibernation."""
+    """Reset the hibernation state, and end the periodic check by which a stopped member finds out
+    whether the others hibernate too. That check is needless once the replica starts, its Raft group
+    is replaced, or a newer record confirms the hibernation."""
     reset(turn, replica)
     replica.sleep.resting = False
     turn.cancel("doubt", replica.incarnation)

@@ -21,7 +21,11 @@ recorded node id and on the log that it has. That is as safe as the restart of a
 not join, so it cannot re-enter a group that has removed it (P53); it bootstraps none, even with a
 blank log; and its vote commits nothing that its log lacks. It may never have become a voter,
 so it keeps sending join requests. An order shows that the others have a leader again, and ends the
-wait."""
+wait.
+
+A member's *join stamp* is the last part of its Raft node id. Each new copy of the data gets a new
+one, so that Raft never takes the member for the voter that it once was.
+"""
 
 from __future__ import annotations
 

@@ -61,7 +61,8 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
 
 def _is_delayed_by_lag(turn: Turn, replica: Replica) -> bool:
     """Return whether this node's own slowness explains why the start is overdue. Ending it would
-    waste its work, and leave a database without a seal, which even a read has to wake."""
+    waste its work. Nor could the database then be read from its file while it hibernates, so even a
+    read would have to wake it again."""
     began = max(replica.process.woken_at, replica.process.progressed_at)
     timeout = overload.stretched(turn.state, turn.state.config.wake_deadline)
     return overload.lags(turn.state) and turn.now < began + timeout
@@ -142,10 +143,11 @@ def give_up(turn: Turn, replica: Replica) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) -> None:
-    """Handle a start that has failed. Retry with a backoff until the deadline, unless the cause is
-    permanent. ``stopped`` means that this node has ended a hung start. That does not raise the
-    backoff, because two members that need each other's votes could then alternate for ever, one
-    pausing whenever the other runs."""
+    """Handle a start that has failed. Retry with a backoff, unless the cause is permanent and the
+    record says that the database hibernates, in which case the wake fails at once. ``stopped``
+    means that this node has ended a hung start. That does not raise the backoff, because two
+    members that need each other's votes could then alternate for ever, one pausing whenever the
+    other runs."""
     if stopped and replica.membership.copied:
         process.begin(turn, replica)
         return

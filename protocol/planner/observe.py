@@ -110,8 +110,9 @@ def asleep(
 
 
 def _ranks(turn: Turn, group: Group) -> dict[Peer, Rank]:
-    """Rank the members by their placement, if one of them may have to leave. Within a zone the Raft
-    leader leaves last, because it would have to hand over."""
+    """Rank the members by their placement, if one of them may have to leave. Among members that are
+    equal in health and in how they share zones, the Raft leader leaves last, because it would have
+    to hand over."""
     record = group.record
     ranks = dict[Peer, Rank]()
     if len(record.joined) <= record.wanted and not group.lost and not group.decommissioning:

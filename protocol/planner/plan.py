@@ -6,6 +6,9 @@ new replication factor are only different values of :class:`Group`. It is the sa
 awake database and a hibernating one. :mod:`protocol.planner.steps` turns its result into the next
 safe step of a join, or into the members of the next generation.
 
+The members of an awake database join and leave its running Raft group. A *reconfiguration* instead
+replaces the whole group by a new one, the next *generation*, and needs no wake.
+
 See ``specs/design/membership.md#the-planner``.
 """
 

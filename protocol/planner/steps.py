@@ -98,8 +98,8 @@ def stray_voters(record: Record, voters: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _remove(group: Group, peer: Peer) -> Step | None:
-    """Return the step that removes this member, if it is surplus and the others can do without
-    it."""
+    """Return the step that removes this member, if it is surplus and the others can do without it,
+    or else None. If the member is this leader, the step is a handover instead."""
     record = group.record
     leaver = group.record.member(peer)
     if leaver is None or len(record.joined) <= record.wanted:

@@ -15,6 +15,10 @@ if no successor was accepted.
 A *recovery* takes the same steps without a majority, on an operator's word (P68). It has no epoch.
 Instead it needs every member that is not retired, and only one node may coordinate it.
 
+A *generation* is one of the Raft groups that a database has, one after the other, and its *origin*
+is the data with which it begins. The *successor* is the first record of the next generation. An
+*epoch* is the ballot number of Paxos.
+
 See ``specs/design/membership.md#reconfiguration``.
 """
 
@@ -74,8 +78,9 @@ def begin(
     before the fence, unless it ``interrupts``, or the members change and one of them has moved.
 
     Returns:
-        False if nothing was begun: another one is under way, this node is syncing, too few members
-        are live, or the goal removes more than a minority of them (or more than one).
+        False if nothing was begun: another one is under way, the database is quarantined or being
+        dropped, this node is syncing or is no joined member, too few members are live, or the goal
+        removes several members that are more than a minority.
     """
     record = replica.record
     joined = {listed.peer for listed in record.joined}
@@ -452,7 +457,9 @@ def _retry(turn: Turn, work: ReconfigurationRound) -> None:
 
 def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     """Choose the successor, if enough members are fenced. ``waited`` says that the other members
-    have had their time to respond. If all of them respond, no lease has to expire."""
+    have had their time to respond. Waiting for them pays, because a member that has not confirmed
+    its stop may still lead, so that the successor could not be published before its read lease has
+    expired."""
     record = work.record
     goal = work.goal
     state = turn.state

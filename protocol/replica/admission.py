@@ -57,8 +57,9 @@ def grace_period(state: NodeState, replica: Replica) -> int:
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
     """Return how long a database must be unused before it may sleep (µs). The time includes the
-    grace period, unless an operator has set the database's timeout. On a node that lags, a paused
-    database stays as it is, because only its hibernation would take CPU time."""
+    grace period, unless an operator has set the database's timeout. On a node that lags, the
+    timeout of a paused database is ``MOST_TIMEOUTS`` times as long, because a hibernation takes CPU
+    time, and the pause takes none."""
     timeout = replica.sleeps_after(turn.state.config)
     if overload.lags(turn.state) and replica.process.paused:
         timeout *= limits.MOST_TIMEOUTS

@@ -13,7 +13,12 @@ The first live member uploads at once. The others upload too if no notification 
 That needs no lease: a position has one content (H1) and nothing is overwritten (H8), so a second
 upload only wastes bytes. With the receipt, a hibernating replica needs no timer and no request.
 
-Only committed entries are uploaded. :mod:`protocol.history.tail` deals with the rest of a log."""
+Only committed entries are uploaded. :mod:`protocol.history.tail` deals with the rest of a log.
+
+To *archive* a log is to copy its committed writes into this node's *history* of the database. The
+*bucket* is the backup's object store. A *generation* is one of the Raft groups that a database has,
+one after the other, and its *origin* is the data with which it begins.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +88,8 @@ def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
 
 def begin(turn: Turn, replica: Replica) -> None:
     """Record in the local history that the record's generation begins, and from which origin. The
-    generation may never run, so this is uploaded to the bucket now."""
+    generation may never run, so its origin is uploaded to the bucket now, unless that is the empty
+    database."""
     generation = replica.record.generation
     turn.act(BeginGeneration(replica.internal, replica.incarnation, generation))
     # This is repeated at each boot for a generation that has never run, which must not postpone its

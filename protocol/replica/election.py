@@ -658,9 +658,9 @@ def on_checked(turn: Turn, checked: LeaderChecked) -> None:
 
 
 def _successors(turn: Turn, replica: Replica) -> list[Peer]:
-    """Return the members that may take over from an unhealthy leader, in the order in which they
-    try. The list is empty if the leader should stay. A hash spreads a node's databases over the
-    other nodes."""
+    """Return the members that may take over from an unhealthy or degraded leader, in the order in
+    which they try. The list is empty if the leader should stay. A hash spreads a node's databases
+    over the other nodes."""
     election = _running(replica)
     record = replica.record
     if election is None or health.should_lead(turn, election.leader):

@@ -3,7 +3,11 @@
 - A start fences an epoch, durably. It follows the observed exit of the previous process (P41), and
   the end of every reader of the sealed copy (P34).
 - rqlited is never restarted on a directory without Raft state: in the mode ``restart``, the runtime
-  first checks a marker file (P54)."""
+  first checks a marker file (P54).
+
+An *epoch* is a ballot number as in Paxos. To *fence* one is to promise it to nobody, so that no
+operation of that or a lower epoch, such as a hibernation, can still use this member's promise.
+"""
 
 from __future__ import annotations
 
@@ -131,8 +135,9 @@ def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
 
 
 def begin(turn: Turn, replica: Replica) -> None:
-    """Start the replica. A replica without a directory bootstraps first (P12). A replica without
-    usable data requests a copy, and starts when the leader has admitted it (P54)."""
+    """Start the replica. A first member of a Raft group that has never run it *bootstraps* first:
+    it writes the group's first snapshot (P12). A replica without usable data requests a copy, and
+    starts when the leader has admitted it (P54)."""
     # This start replaces the one for which the backoff timer was set.
     turn.cancel("backoff", replica.incarnation)
     sealed.suspend(turn, replica)

@@ -56,7 +56,8 @@ class NodeView:
     """The status of this node. ``awake`` is the number of databases that count against
     ``max_databases``, and ``paused`` says how many of those are paused. ``lacking`` is the number
     of the node's missing or incomplete replicas. ``advice`` says what is wrong, and what to do
-    (R61). ``protocol`` is the active protocol version, or 0 if the node has not learned it yet."""
+    (R61). ``protocol`` is the active protocol version, or the oldest one that the node speaks if it
+    has not learned the active one yet."""
 
     peer: Peer
     cluster: str

@@ -1,8 +1,9 @@
 """Routes clients to the members' gateways when this node has no usable replica.
 
 A query that another node has forwarded is never forwarded again. A hibernating database is woken
-first. One wake intent serves all waiting clients, and names the sleep that it ends (P40). A node
-that is no member only sends intents, and never requests an epoch (P8)."""
+first. The message for that is a *wake intent*. One serves all waiting clients, and says which sleep
+it ends, by that sleep's *epoch* or ballot number (P40). A node that is no member only sends
+intents, and never requests an epoch (P8)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
-The *copy* is the database file that the replica's last clean stop has left. It is read only if it
-is sealed, and a start first revokes every reader (P34). Each permit follows a proof that the copy
-is current (P35). A node without a copy names the members instead, and wakes nothing.
+The *copy* is the database file that the replica's last clean stop has left. It is *sealed* if the
+database's record certifies that all members stopped with the same data, and gives the *epoch* (the
+ballot number) and the Raft index of that stop. It is read only if it is sealed, and a start first
+revokes every reader (P34). Each permit follows a proof that the copy is current (P35). A node
+without a copy names the members instead, and wakes nothing.
 
     clean stop → sealed by the record → a worker's request → proof → permit
     start requested → permits revoked → acknowledged → Start

@@ -3,6 +3,11 @@
 The values that are called *durable* are loaded from the store at boot. All others are lost when the
 node's process ends, and some rules depend on that: a vote to hibernate, for example, must be void
 after a restart (P32). Times are in µs on the node's monotonic clock.
+
+The *store* is the node's metadata database. It holds the *directory*, which has a *record* for each
+*incarnation* (one life of a database's name), and the node's *promises*, which are those of Paxos:
+for an *epoch* (a ballot number) of a database, or for the name of a new one. After each start the
+node is *syncing*, and promises nothing, until it has merged the directories of a majority.
 """
 
 from __future__ import annotations
@@ -80,8 +85,8 @@ class Seeking:
     begun: int
     deadline: int
     epoch: int = 0
-    """The epoch of the hibernation that this node's wake intent has named (P40), or 0 if it has
-    sent no intent."""
+    """The epoch of the hibernation that this node has requested the members to end (P40), or 0 if
+    it has requested no wake."""
     waiters: list[int] = Factory(list[int])
 
 
@@ -200,7 +205,8 @@ class PeerView:
     """The random id of the process that sent the heartbeat. It changes with each start of that node
     (P63)."""
     twin: str = ""
-    """The id of a second process under the same peer id, if the heartbeat has named one (P63)."""
+    """If the sender suspects that a second process runs under its peer id, the id of that process.
+    Otherwise it is empty (P63)."""
     former: str = ""
     """The id of the process that sent this peer's heartbeats before ``process`` did (P63)."""
     whole: bool = True
@@ -226,7 +232,8 @@ class PeerView:
     replicas."""
     interval: int = 0
     leader_timeout: int = 0
-    """``interval`` and ``leader_timeout`` are 0 if the node's release does not announce them."""
+    """``interval`` is the time between the node's heartbeats, and ``leader_timeout`` is how long it
+    lets the check of a Raft leader take. Both are 0 if its release does not announce them."""
 
 
 @define
@@ -347,8 +354,8 @@ class NodeState:
     """The reconfigurations that this node has begun in order to change a database's members without
     a wake (P69), by incarnation."""
     repair_queue: list[str] = Factory(list[str])
-    """The incarnations of the hibernating databases whose members this node is going to change. The
-    last in the list is repaired next."""
+    """The incarnations of the databases whose members this node is going to change by a
+    reconfiguration, which are mostly hibernating ones. The last in the list is repaired next."""
     rebalancing: Backoff = Factory(Backoff)
     """The wait before replicas may be rebalanced. It ends at ``until``, and begins again whenever
     the cluster's nodes change, or one of them is not healthy."""
@@ -419,7 +426,8 @@ class NodeState:
     node's store for a rollback when it returns."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
     """The nodes that have responded to a sync that they have not finished their own first sync. The
-    value is the node's store id if that is its first store, and otherwise empty (P61)."""
+    value is the node's store id if that is its first store, and otherwise empty. A node on its
+    first store cannot have voted yet, so this node's sync does not need it (P61)."""
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
     sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])

@@ -4,6 +4,12 @@ A :class:`Replica` has one part for each concern. Any code may read a part. It m
 by the modules that its docstring names, and by a few files of other layers.
 ``tests/test_architecture.py`` lists those files, and checks the rule. Times are in microseconds on
 the node's clock. A field is volatile unless it is marked as durable.
+
+Members change a database's *record* as in Paxos: an *epoch* is a ballot number, which a majority
+*promises* to the *coordinator* of an operation. A *generation* is one of the Raft groups that a
+database has, one after the other. The *gate* admits queries to the replica. A *seal* certifies that
+the replicas of a hibernating database are identical, so that their files may be read. A *wake
+intent* is the message that ends a hibernation.
 """
 
 from __future__ import annotations

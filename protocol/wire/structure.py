@@ -34,7 +34,7 @@ _BIGNUM_BYTES = 64
 
 
 class CodecError(ValueError):
-    """The bytes are not a valid encoding."""
+    """The bytes are not a valid encoding, or a message is too large to be sent or received."""
 
 
 def _is_named_tuple(kind: Any) -> bool:

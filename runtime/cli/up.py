@@ -77,7 +77,8 @@ class Options:
 
 def run(directory: Path | None, options: Options, say: Callable[[str], None]) -> None:
     """Run the nodes until Ctrl-C. If ``directory`` is None, a temporary one is used and deleted at
-    the end. Raises :class:`~runtime.cli.spawned.node.NodeDidNotStart`."""
+    the end. Raises :class:`~runtime.cli.spawned.node.NodeDidNotStart` if the nodes cannot be
+    started, or if all of them exit later."""
     place = directory or Path(tempfile.mkdtemp(prefix="torpor-"))
     failed: list[NodeDidNotStart] = []
 
@@ -99,8 +100,9 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
 
 
 def _check_owner(directory: Path) -> None:
-    """Check who owns ``directory`` and the directories of its nodes. This is done before the nodes
-    start, because the key, the settings and the logs are written there first."""
+    """Raise ``StoreUnusable`` if ``directory`` or a node's directory belongs to another user. The
+    nodes' own check would come too late, because the key, the settings and the logs are written
+    there before it."""
     store.check_owner(directory)
     for place in directory.glob("node[1-9]"):
         store.check_owner(place)

@@ -1,5 +1,9 @@
 """A gateway worker process: builds its components, applies the node's frames, and shuts down.
 
+The node and its worker exchange messages, called *frames*, over a socket, called the *channel*. A
+*gate* admits queries to one local replica, and the node opens and closes it. Each frame from the
+node renews the worker's *lease*, which is its permission to serve requests for a limited time.
+
 A worker must not admit queries when its node can no longer close the gates (P30). So it shuts all
 gates and exits when the channel ends (the node has died), or when a frame is invalid. When its
 lease expires (the node is stalled or slow), it rejects requests until frames arrive again, because
@@ -204,7 +208,8 @@ _CANCELLED: Final = "an operator has cancelled the statements and sessions of th
 _BALANCER_NOTICE_S: Final = limits.STOP_NOTICE / limits.SECOND
 """The time within which a load balancer notices that this node is not ready."""
 _UNPIN_TRIES: Final = 200
-"""How often the worker polls for readers of an old state before a Raft snapshot."""
+"""How many times the worker checks whether the readers of a database's old state have finished,
+while a Raft snapshot waits for them. After the last check it sends the node no response."""
 _ORPHANED_S = 0.3
 """How long requests in flight may continue after the node has died. This is short, because the
 restarted node needs the listening port."""
@@ -491,8 +496,9 @@ class Worker:
 
     def _unpin(self, parts: Components, frame: SnapshotPending, tries: int) -> None:
         """Notify the node as soon as no session, long statement or export reads an old state of
-        this database. Short statements are ignored, because they can be run again. ``tries`` is the
-        number of polls that are left."""
+        this database, because the pending Raft snapshot will make old states unreadable. Short
+        statements are ignored, because they can be run again. ``tries`` is the number of polls that
+        are left."""
         file = frame.file
         reads = parts.sessions.has_old_snapshot(file) or parts.sandboxes.reads_long(file)
         if reads or file in parts.exports.reading:
@@ -517,8 +523,8 @@ class Worker:
             self._parts.upstream.retire(old_url)
 
     def _stop(self, drain_s: float) -> None:
-        """Handle SIGTERM, which means that the node is stopping. From now on the worker responds
-        that queries should go elsewhere."""
+        """Handle SIGTERM, which means that the node is stopping. From now on ``/readyz`` fails, no
+        new connections are accepted, and requests have ``drain_s`` seconds to finish."""
         if self._parts is not None:
             self._parts.gates.stopping = True
         self.end(drain_s, _GRACE_S)

@@ -100,8 +100,8 @@ from runtime.node.workers.workers import GatewayHost
 
 WAKE_BEHIND: Final = 1.0
 """The delay in seconds before a hibernating database is woken in the background, after a gateway
-worker has reported frequent reads of its sealed replica. A client that sends only one burst of
-reads has all its responses before the wake begins."""
+worker has reported frequent reads that it served from the stopped replica's file. A client that
+sends only one burst of reads has all its responses before the wake begins."""
 STARTS_PER_CORE: Final = 2
 """How many rqlited processes may be starting at the same time, for each CPU core. A starting
 process often waits for its disk or for the other members of its Raft group, and a second one can

@@ -56,8 +56,9 @@ log = structlog.stdlib.get_logger("node")
 
 
 class NotFounded(Exception):
-    """The directory has no cluster where one is needed, or has one where a new one is to be
-    founded. Founding is always explicit (P60). The message is one line."""
+    """A cluster cannot be founded or started in this data directory. For example, the directory has
+    no cluster to start, has one already, or the options of ``torpor init`` are wrong. A cluster is
+    never founded implicitly (P60). The message is one line."""
 
 
 WILL_NOT_START: Final = (

@@ -7,7 +7,11 @@ here.
 
 Each start of an rqlited is one task that ends with exactly one ProcessExited; probes and snapshots
 are tasks that always report. All actions and outcomes are also logged at level ``debug``: the
-decisions say why something happened, these lines say when."""
+decisions say why something happened, these lines say when.
+
+A hibernating database is *sealed* if its replicas have stopped cleanly with identical contents.
+Their files can then be read without a wake.
+"""
 
 from __future__ import annotations
 
@@ -57,9 +61,10 @@ REMOVAL_TIMEOUT: Final = 5.0
 """The timeout in seconds for removing voters from a Raft group. It is shorter than
 ``REBUILD_WINDOW``, for which the engine waits."""
 WAKE_CAMPAIGN_CHECK: Final = 0.4
-"""Seconds that a candidate waits before it checks whether its supporters have voted, in the first
-election after a wake. Other elections use ``CAMPAIGN_CHECK``. The first one is slow, because the
-members have just started, and is seldom lost, because they hibernated with equal logs."""
+"""Seconds that a candidate waits before it checks whether the members that supported its candidacy
+have voted, in the first election after a wake. Other elections use ``CAMPAIGN_CHECK``. The first
+one is slow, because the members have just started, and is seldom lost, because they hibernated with
+equal logs."""
 READERS: Final = 4
 """How many threads may read replicas at the same time to compute the digests that members compare.
 As many others may sync the files of sealed replicas."""
@@ -74,8 +79,8 @@ structlog takes as long to discard a line as the engine takes for a step."""
 
 
 class Halted(Exception):
-    """Raised when the engine decides to end this process. The message gives the cause in one
-    line."""
+    """Raised when the node has to end its own process, for example because the engine has learned
+    that the node was retired. The message gives the cause in one line."""
 
 
 class RolledBack(Halted):

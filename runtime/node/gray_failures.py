@@ -117,8 +117,9 @@ class GrayFailures(Service):
         self._send(self.lease())
 
     def lease(self) -> Lease:
-        """Return the frame that renews a gateway worker's lease on this node. It also lists the
-        degraded nodes, and says until when this node counts as ready for a load balancer."""
+        """Return the periodic message that shows a gateway worker that its node is alive, so that
+        it may go on serving. It also lists the degraded nodes, and says until when this node counts
+        as ready for a load balancer."""
         verdicts = self.detector.verdicts
         own = verdicts.get(self._node.peer)
         return Lease(

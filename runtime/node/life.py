@@ -48,7 +48,8 @@ CLIENTS: Final = 3.0
 no more. They count towards :data:`PREPARATION`."""
 STOP: Final = 1.5
 """Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. A killed rqlited loses
-nothing from its Raft log, but its replica is left without a seal."""
+nothing from its Raft log, but its files do not count as cleanly stopped, so they cannot be read
+without a wake."""
 FLUSH: Final = 1.0
 """Seconds for which a stopping node lets its services finish their work, such as uploading the last
 writes to the bucket."""
@@ -70,8 +71,8 @@ class OrphanUnstoppable(Exception):
 
 class Stop:
     """The events that end the node. The first SIGTERM or SIGINT sets ``requested``, and the second
-    sets ``hurried``. SIGHUP calls ``hung_up``. ``halted`` holds the reason if the engine ended the
-    node."""
+    sets ``hurried``. SIGHUP calls ``hung_up``. ``halted`` holds the reason if the node has decided
+    to end by itself."""
 
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir

@@ -186,8 +186,8 @@ def _join_any(
 
 
 def _store_preshared_token(data_dir: Path, token: Token | None) -> None:
-    """If ``token`` is a preshared token, store it, so that other machines can use it to join
-    through this node."""
+    """If ``token`` is one that the operator has chosen (a *preshared* token), store it, so that
+    other machines can use it to join through this node."""
     if token is not None and token.is_preshared:
         try:
             tokens.keep(data_dir, token, identity.load(data_dir).keyring.current.key)

@@ -1,5 +1,6 @@
 """The tenant's database (the *inner file*) as one connection sees it: the pages that the replica
-stores in its outer file, overlaid with the connection's own writes.
+stores in its *outer file*, which rqlited replicates, overlaid with the connection's own writes.
+An *edit* is a change to bytes of one stored page (:mod:`runtime.common.pages.layout`).
 
 SQLite commits into a temporary file. :meth:`InnerFile.edits` then compares the written pages with
 the stored ones. SQLite has already undone whatever was rolled back, so savepoints and failed
@@ -64,8 +65,8 @@ class InnerFile(File):
         self.outer = outer
         self._scratch = scratch
         self.head: int | None = None
-        """The *head*, a random number that names the state of the replica that this file shows. It
-        is None before the first :meth:`refresh`."""
+        """The *head*, a random number that identifies the state of the replica that this file
+        shows. It is None before the first :meth:`refresh`."""
         self._stored_count = self._count = 0
         """The number of pages in the replica's state, and the number after this connection's
         writes."""
@@ -76,8 +77,9 @@ class InnerFile(File):
         """The change counter that SQLite reads in the stored first page. SQLite drops its page
         cache when that differs from the last one that it has read or written."""
         self._cached: tuple[int, int] | None = None
-        """The head and the change counter of a change set that was sent, while SQLite's cache still
-        holds its pages."""
+        """The head and the change counter after the writes that were last sent to the replicas, or
+        None. If the next :meth:`refresh` finds that head, it shows SQLite that counter, so that
+        SQLite keeps its page cache."""
         self.writes = 0
         """How many pages SQLite has written so far."""
         self.misses = Misses()
@@ -89,8 +91,9 @@ class InnerFile(File):
 
     @property
     def writable(self) -> bool:
-        """Whether the session holds the write lock. Only then may its temporary files move to the
-        disk. The memory limit bounds what a reader sorts."""
+        """Whether SQLite may write to this file: under the write lock, or in a dry run or a scan,
+        whose writes are discarded. Only then may temporary files move to the disk, so a reader
+        sorts in memory."""
         return self._scratch.enabled
 
     @writable.setter

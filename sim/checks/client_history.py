@@ -11,6 +11,10 @@ is checked once, not once for each read.
 A database that is created after a drop has a table of its own. A query that begins after a drop was
 confirmed must not see the old one, and a failed drop must not take effect later.
 A restore or recovery begins a new table too, with exactly the rows of its position (H3).
+
+An *incarnation* is one of the databases that have had a name, and a *generation* is one of the Raft
+groups that it has in turn. A *sealed copy* is the file of a hibernating database, which is read
+without waking it. Each failed check raises Violation.
 """
 
 from __future__ import annotations
@@ -202,8 +206,8 @@ class Table:
         self._required_rows = []
 
     def _check_overtaken_read(self, count: int, begun: int) -> None:
-        """Check a read that later reads have overtaken. It must show the writes that had been
-        acknowledged when *it* began."""
+        """Check a read whose ``count`` rows lack an acknowledged write that another read has shown
+        already. That is correct only if the write was acknowledged after this read had begun."""
         known = bisect_right(self._required_rows, (begun, len(self._rows)))
         if known and self._required_rows[known - 1][1] >= count:
             at = self._required_rows[known - 1][0]

@@ -81,9 +81,9 @@ def _has_forgotten(machine: Machine, incarnation: str) -> bool:
 
 
 def _has_replica(world: World, machine: Machine, incarnation: str, original: bool) -> bool:
-    """Return whether the machine has the replica, or must have it because it is an original member
-    that never lost data. A retired node does not count, nor does the disk of a duplicate process
-    (P63)."""
+    """Return whether the machine has the replica, or must have it because it is an ``original``
+    member that never lost data. The result is False if its node has halted for good, or if only a
+    second machine with the same peer id has the replica's files (P63)."""
     twin = world.twins.get(machine.name)
     if machine.halted or (
         twin is not None

@@ -5,6 +5,12 @@ begins another.
 The reference is the *ledger*, the simulator's own list of every write that a Raft group has
 committed. Majorities are counted from the rows and messages of the members, never from a
 coordinator's tally.
+
+A *record* is the entry that each node stores about a database. The next generation is the
+*successor*. A node proposes it in an *epoch*, which is a Paxos ballot, the old members accept it,
+and it is *published* once a node has stored a record of it. A *position* is a generation's number
+with a Raft index, and a generation's *origin* is the position whose rows it begins with. A
+*recovery* begins a successor although the majority of the old members is lost.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 ``protocol.invariants`` has those that need only one node's state. Checking everything after every
 event would cost a hundred times the event (48 µs against 0.33). So each invariant is checked where
 it could break, for the database concerned. All are checked periodically and at the end of a run.
+
+A node's *store* has its durable *rows*. One kind of row is a database's *record*, with its members
+and its phase. The members change it as in Paxos: an *epoch* is a ballot number, and a *promise*
+rejects lower ones. An *incarnation* is a database's unique id, its *internal name* is
+``<app>_<name>``, and a *generation* is one of the Raft groups that it has in turn. A *sleep* is a
+hibernation.
 """
 
 from __future__ import annotations

@@ -64,7 +64,8 @@ SLEEP_MOMENTS = (
     "ReadSealed",
     "Start",
 )
-"""The events of a hibernation or a wake at which a reader of a sealed copy may begin."""
+"""The events of a hibernation or a wake at which a client may begin whose reads can be answered
+from the hibernating database's file (its sealed copy), without a wake."""
 LASTS = 30 * limits.SECOND
 
 
@@ -90,7 +91,7 @@ def traffic(rng: Random) -> Traffic:
 
 
 def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
-    """Draw up to four clients whose reads a hibernating database's sealed copy may answer. Each
+    """Draw up to four clients whose reads may be answered from a hibernating database's file. Each
     begins between ``first`` and ``last`` µs, or at an event of a hibernation or a wake."""
     rng = Random(f"torpor/readers/{seed}")
     clients: list[Traffic] = []

@@ -151,9 +151,9 @@ def _ending(rng: Random, machines: Machines) -> Fault:
 
 def _failed_statements(rng: Random) -> Scenario:
     """Draw a scenario in which statements fail on one follower, whose contents then differ until
-    the members compare them before a seal (P38). No process is killed, because that follower could
-    become the leader and serve wrong rows: the model lacks the real gateway's checksums and its
-    check against the log."""
+    the members compare them before a hibernation (P38). No process is killed, because that follower
+    could become the leader and serve wrong rows: the model lacks the real gateway's checksums and
+    its check against the log."""
     machines = _machines(rng, 3, 3)
     at = FIRST_QUERY + rng.randrange(3000) * MS
     node = rng.choice(machines.names)

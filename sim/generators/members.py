@@ -88,8 +88,9 @@ def _interruption(rng: Random) -> list[Fault]:
 
 
 def _cold_readers(rng: Random, names: tuple[str, ...]) -> list[Traffic]:
-    """Draw reads that a sealed copy may answer, but only if it is current (P35). They matter here
-    because a node that was cut off or replaced may still have an outdated sealed copy."""
+    """Draw reads that may be answered from a hibernating replica's file without a wake, but only if
+    that file has all writes (P35). They matter here because a node that was cut off or replaced may
+    still have an outdated file."""
     after_a_sleep = [Moment("sleep sealed", n, rng.choice((0, 5, 900)) * MS) for n in (1, 4)]
     during_change = _step(rng)
     fixed_times = [_some_time(rng) for _ in range(3)]

@@ -86,7 +86,7 @@ def scenario(seed: int) -> Scenario:
 
 def _clients(rng: Random, names: tuple[str, ...]) -> tuple[Traffic, ...]:
     """Draw two clients that mostly write, and one whose reads are either all strong, or may all be
-    answered by a sealed copy."""
+    answered from the database's file while it hibernates."""
     fast_ms, slow_ms = rng.choice(((50, 300), (300, 1500), (4000, 7000), (9000, 13_000)))
     slow_node = rng.choice(names)
     fast_at = rng.randrange(4000, 5000) * MS
@@ -144,8 +144,9 @@ def _nothing(_rng: Random, _names: tuple[str, ...]) -> list[Fault]:
 
 
 def _loss(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Draw a wipe or a rollback of one node's data. The node may so forget that it has fenced a
-    generation, that it has accepted a successor, or its Raft log."""
+    """Draw a wipe or a rollback of one node's data. The node may so lose its Raft log, or forget
+    its part in a restore: that it has stopped the old Raft group for good, or accepted the new
+    one."""
     node = rng.choice(names)
     back = rng.choice((100, 500, 5000)) * MS
     first_step = _moment(rng, MOMENTS)

@@ -1,7 +1,8 @@
 """Scenarios of rolling upgrades and rollbacks, during which an operator tries to finalize (P75).
 
 Rollbacks, crashes, lost disks, partitions and a joining node come just before and after each
-attempt. At the end the operator installs the new release wherever it is missing.
+attempt. At the end the operator installs the new release wherever it is missing. To *finalize* is
+to switch the cluster to the new protocol version, after which the old release cannot run in it.
 """
 
 from __future__ import annotations

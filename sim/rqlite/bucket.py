@@ -1,6 +1,7 @@
-"""A model of a bucket, which all clusters of a world share.
+"""A model of the backup bucket, an object store that all clusters of a simulated world share.
 
-The journal of awake databases and the retention are not modelled.
+It has a *history* of each database, which is an archive of Raft entries and snapshots. The
+continuous upload of an awake database's writes, and the expiry of old ones, are not modelled.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ class Bucket:
         return self.histories.setdefault(incarnation, History())
 
     def put(self, incarnation: str, history: History) -> bool:
-        """Merge ``history`` into the bucket, without its provisional tails and origins. Returns
-        whether the put is reported as successful. Raises Violation if the bucket has other writes
-        at one of its positions (H8)."""
+        """Merge ``history`` into the bucket, except for its ``tails`` and ``origins``, which may
+        never become final. Returns whether the put is reported as successful. Raises Violation if
+        the bucket has other writes at one of the same Raft indexes (H8)."""
         stored = self.history(incarnation)
         if position := stored.conflict(history):
             raise Violation("H8", f"the bucket has other contents at {position} of {incarnation}")

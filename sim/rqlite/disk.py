@@ -2,6 +2,11 @@
 
 It distinguishes written from synced data, because crash recovery depends on that. A crash keeps
 everything that was synced, and a random prefix of the rest.
+
+An *incarnation* is a database's unique id, and a *generation* is one of the Raft groups that it has
+in turn. A generation begins with the rows of its *origin*. A *history* is an archive of Raft
+entries and of *checkpoints*, which are copies of snapshots. A *seal* certifies that all members
+have stopped at the same Raft index, so that their files can be read during the hibernation.
 """
 
 from __future__ import annotations
@@ -254,8 +259,8 @@ class Disk:
         """Every fsync takes this many times as long."""
         self.full = False
         self.short = False
-        """Whether the free space is below the reserve. Writes to the disk still succeed, but no
-        replicated rqlited starts."""
+        """Whether less space is free than the node wants to keep in reserve. Writes to the disk
+        still succeed, but a replicated rqlited starts only if ``Host.has_room`` exempts it."""
         self.rejects_writes = False
         """Whether the node has noticed that the disk is below its reserve, so that its gateway
         accepts no writes (P37)."""

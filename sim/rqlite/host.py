@@ -110,7 +110,7 @@ class Host:
 
     def fails_statements(self, statements: int) -> bool:
         """Return whether the statements that a follower applies now fail in SQLite, and count them
-        against ``failing_statements``."""
+        against ``failing_statements``. They fail if that counter is above 0 or the disk is full."""
         failed = min(self.failing_statements, statements)
         self.failing_statements -= failed
         return bool(failed) or self.disk.full

@@ -3,7 +3,9 @@
 An entry is acknowledged once a majority of the voters has synced it. A member is elected only if it
 has every acknowledged entry and reaches a majority. Raft's timers never expire. So a leader
 without a majority goes on believing that it leads, even after another one has been elected, until
-it meets a later term.
+it meets a later term. A leader is *stable* once it has had a majority for ``STABLE`` µs, and it is
+a violation if a node then starts an election without need. A process is *paused* if its node has
+stopped it with SIGSTOP because it was unused, or if a fault has frozen it.
 
 For speed the model sends no messages: it checks the links at each commit, and whenever a process or
 the network changes. :mod:`sim.rqlite.rqlited` handles a group of one voter by itself. In one
@@ -393,9 +395,9 @@ class Group:
         return True
 
     def has_quorum(self, leader: Member) -> list[Member]:
-        """Return the majority of voters that a leader reaches when it sends entries, or an empty
-        list. Unlike :meth:`quorum`, this resumes paused members, and the leader steps down if one
-        has a later term."""
+        """Return all voters that a leader reaches when it sends entries, or an empty list if they
+        are no majority. Unlike :meth:`quorum`, this resumes paused members. If one has a later
+        term, the leader steps down, and the list is empty."""
         for member in [*self.running.values()]:
             if member.unused and self.groups.linked(leader.host, member.host):
                 member.use()
@@ -648,8 +650,9 @@ def _truncate_to_common_rows(own: Directory, leader: Directory) -> None:
 
 
 def _log_length(member: Member) -> tuple[int, int, int]:
-    """Return a key that orders members by how complete their logs are. Rows and epochs are enough
-    for that, because each entry that matters either adds rows or raises the epoch."""
+    """Return a key that orders members by how complete their logs are, for elections. It compares
+    the number of rows, and then the fencing token of the database's writer (``epoch``), because
+    each entry that matters raises one of them. After a rollback, the newer branch wins first."""
     return member.directory.past, len(member.directory.values), member.directory.state.epoch
 
 

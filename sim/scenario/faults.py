@@ -5,6 +5,10 @@ liveness can be checked afterwards.
 
 A fault has *fired* when its time or moment has come, and it has found its target. A fault that
 waits for the next start, statement or put is only *armed* then. It has fired once it has hit one.
+
+A *moment* is a named event of the protocol (:mod:`sim.world.moments`), and a *put* is an upload to
+the backup bucket. The *story* is the readable log of the run. A *record* is the entry that a node
+has about a database.
 """
 
 from __future__ import annotations
@@ -201,8 +205,8 @@ class Faults:
         bucket.lost_puts = 0
         for twin in self._world.twins.values():
             twin.crash()
-            # The twin stays down, as if an operator had found out which of the two processes is the
-            # right one.
+            # The second machine with this peer id (the twin) stays down, as if an operator had
+            # found out which of the two is the right one.
             twin.halted = True
             self._world.machines[twin.peer].halted = False
         for machine in self._world.machines.values():
@@ -590,8 +594,9 @@ class Faults:
         )
 
     def drop(self, machine: Machine, fault: Fault) -> None:
-        """Drop this node's quarantined replica of the name if there is one, or else the database
-        that has the name."""
+        """Send this node an operator's command to drop ``fault.database``. If the node has a
+        quarantined replica of that name, which is one that has lost the name to another database,
+        the command is for that one instead."""
         node = _booted_node(machine)
         world = self._world
         incarnation = (

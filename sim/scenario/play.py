@@ -349,8 +349,9 @@ def _convergence_time(scenario: Scenario) -> int:
 
 
 def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
-    """Check that every database that a client has used answers a strong read, then hibernates, and
-    leaves no process behind. Then check that the nodes of each cluster agree."""
+    """Check that the databases that clients have used still answer a strong read, unless they were
+    destroyed or a node is full. With a hibernation timeout, they then have to hibernate and leave
+    no process behind. Last, the nodes of each cluster need equal directories, keys and limits."""
     sent_at = world.schedule.now
     probes: list[tuple[str, Client, Query]] = []
     nodes = scenario.final_clients or scenario.machines.names
@@ -456,9 +457,11 @@ def _await_uploads(world: World, machines: Machines) -> None:
 
 
 def _check_redundancy(world: World, scenario: Scenario) -> None:
-    """Check that every database regains its full number of replicas in time. A repair may wait for
-    a node's probation, for ``replace_after``, for a candidate, and for a backoff. That backoff has
-    doubled with each failure, so it lasts at most as long as the run has so far."""
+    """Check that every database regains its full number of replicas in time.
+
+    The time limit is the sum of all that a repair may wait for: until a recovered node may get
+    replicas again, ``replace_after``, the timeout of a new member that does not join, and a
+    backoff. That has doubled with each failure, so it lasts at most as long as the run so far."""
     machines = scenario.machines
     probation = PROBATION * machines.longest_health_interval
     bound = probation + machines.replace_after + CANDIDATE_TIMEOUT + world.schedule.now

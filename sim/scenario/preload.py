@@ -23,8 +23,8 @@ STORE: Final = "0" * 16
 """The id of the made-up store that created the preloaded databases. No node of the scenario has
 this store."""
 SLEEP_EPOCH: Final = 2
-"""The epoch in which the preloaded databases hibernated. It is the first epoch after their
-creation."""
+"""The epoch (the Paxos ballot number for changes of a database's state) in which the preloaded
+databases hibernated. It is the first one after their creation."""
 LOG_LENGTH: Final = 3
 """The number of entries in each preloaded database's Raft log. None of the entries has rows."""
 

@@ -2,7 +2,8 @@
 
 Each line is an engine's decision with its reason and invariant, a fault, or something that clients
 noticed. Decisions read exactly as in a real node's log. A scenario with ``show: states`` gets a
-table of its replicas' states instead, unless an invariant was violated.
+table of its replicas' states instead, unless an invariant was violated. The list of a run's lines
+is called its *story*.
 """
 
 from __future__ import annotations

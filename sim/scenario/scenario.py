@@ -147,8 +147,8 @@ class Traffic:
     takes: int = 0
     """How long each statement runs, in µs, or 0 for the usual time."""
     cold: bool = False
-    """Whether the sealed copy of a sleeping database may answer the reads, provided that it has the
-    newest rows."""
+    """Whether the reads may be answered from a hibernating database's file (its sealed copy)
+    without a wake, provided that the file has the newest rows."""
     among: int = 0
     """The number of databases among which each query chooses at random. Their names are
     ``database`` followed by a number. With 0, all queries go to ``database`` itself."""

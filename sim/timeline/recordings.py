@@ -2,6 +2,9 @@
 
 No engine runs, so the page shows what was decided at the time. An unreadable file is skipped with a
 note, because the others may be all that is left of an incident.
+
+A *recording* has the inputs and effects of a node's engine, in files that are called *segments*. A
+*story* collects their events for the timeline.
 """
 
 from __future__ import annotations

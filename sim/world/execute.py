@@ -2,6 +2,10 @@
 
 An effect that promises an outcome gets exactly one, whatever happens to the process concerned. An
 outcome that arrives after its timeout is discarded.
+
+An *incarnation* is a database's unique id, and a *run* is one life of its rqlited process. A
+*sealed copy* is the file of a hibernating database, which a gateway worker may read while it has
+the node's *permit*.
 """
 
 from __future__ import annotations
@@ -34,8 +38,9 @@ LONG_LOG: Final = 20
 """A database is due for a snapshot once its log has this many new rows. The number is small, so
 that a scenario reaches it."""
 SNAPSHOT_DELAY_FACTOR: Final = 4
-"""If a replica has skipped a statement, its log must be this many times longer before a snapshot is
-due, because the snapshot makes the loss permanent."""
+"""If a statement has failed in SQLite on one replica only, that replica's log must be this many
+times as long before a snapshot is due. A replay of the log can restore the missing rows, but only
+until the next snapshot."""
 
 
 class Executor:

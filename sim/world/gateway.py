@@ -1,7 +1,8 @@
 """The process of a gateway worker: its channel to the node, pauses and retries.
 
 This is the base class of ``sim.world.worker``, so that the worker's parts can call back into it.
-The channel is FIFO in each direction. Whatever arrives during a pause is handled on resume.
+The channel is FIFO in each direction. Whatever arrives during a pause is handled on resume. For
+each local replica the worker has a *gate*, which the node opens and closes to admit queries.
 """
 
 from __future__ import annotations

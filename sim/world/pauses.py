@@ -104,9 +104,9 @@ class Pauses:
         self._schedule.after(limits.CAMPAIGN_CHECK, self._check_votes, action, rqlited)
 
     def _check_votes(self, action: effects.Campaign, rqlited: Rqlited) -> None:
-        """Report ``CampaignEnded`` for a campaign that has produced no leader, once its supporters
-        have stored the new term. If a supporter runs but is unreachable or in an earlier term,
-        report nothing."""
+        """Tell the engine that an election has ended without a leader, once the members that
+        granted the pre-vote (``supporters``) have stored the new term. If one of them runs but is
+        unreachable or in an earlier term, its vote may still come, so report nothing."""
         group = rqlited.group
         if group is None or not action.supporters or rqlited.leaders_seen > action.leaders_seen:
             return

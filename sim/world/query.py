@@ -89,10 +89,10 @@ class Query:
         """When the query's gateway began to search for the leader, or -1 if it has not begun."""
         self.at_member = False
         """Whether the gateway that searches for the leader has its own replica of the database, and
-        has admitted the query through its own gate in this round of the search."""
+        has tried the query there first in this round of the search."""
         self.at_rqlited = False
-        """Whether the query is in a session and depends on a response of rqlited. This is false for
-        a read that only uses the local files."""
+        """Whether the query is running on the local replica and depends on a response of rqlited,
+        so that a long wait suggests a failed leader. It is false for a read of the local files."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
         self.relay = False

@@ -3,6 +3,9 @@
 A worker reads a copy only while it has the node's permit. When that is revoked, it interrupts all
 readers and acknowledges once none is left (P34). If the copy has changed, the query takes the
 ordinary path. On a node without a replica, that path leads to a member's copy.
+
+A *sealed copy* is the database file that a replica left when all members stopped at the same Raft
+index. The *ordinary path* is that of any other query, and may wake the database.
 """
 
 from __future__ import annotations
@@ -46,8 +49,8 @@ class SealedReads:
         self._schedule = machine.schedule
         self._rng = machine.streams["sealed"]
         self._closed: dict[str, int] = {}
-        """Incarnation → the ``generation`` of the last message that revoked the permit to read its
-        sealed copy."""
+        """A database's id → the sequence number (``SealedCopy.generation``) of the node's last
+        message that revoked the permit to read its sealed copy."""
         self._being_checked: dict[Database, list[Query]] = {}
         """For each database, the queries that wait while the node checks whether its sealed copy is
         current."""
@@ -58,9 +61,9 @@ class SealedReads:
         self._readers: list[Reader] = []
 
     def take(self, query: Query) -> None:
-        """Handle a read that may use a sealed copy, and whose database's gate is closed. The read
-        is forwarded if a route is cached. Otherwise the node is asked for a permit to read the
-        local copy."""
+        """Handle a read that may use a sealed copy, while no local replica is open for queries. The
+        read is forwarded if the worker knows other nodes that serve the database. Otherwise the
+        node is asked for a permit to read the local copy."""
         if self._hops.take(query):
             # If no member is reachable, the retry must request a route instead of a sealed copy.
             query.current = True

@@ -2,7 +2,9 @@
 
 A query runs only if the local rqlited leads, or if this member stands in for a leader whose gateway
 does not respond (``sim.world.forwarding``). Reads use the local files, so rqlited does not count
-them. Writes are computed locally and appended to the log as fenced batches.
+them. Writes are computed locally and appended to the log as *batches*. Each batch carries its
+writer's *epoch*, which is a fencing token. A writer *takes over* by raising the epoch that the
+database stores, after which the batches of earlier writers have no effect.
 
 There are two simplifications. A stand-in waits for a row count instead of a batch count, and a
 replica knows whether it has missed a batch, where the real writer checks with another member.

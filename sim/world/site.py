@@ -165,8 +165,8 @@ class Site(ABC):
         self.lost_data = False
         """Whether this machine's disk was ever wiped or rolled back (``sim.checks.data_loss``)."""
         self.duplicated = False
-        """Whether a second machine has the same peer id, so that either store may fall behind the
-        other (P63)."""
+        """Whether a second machine has the same peer id (P63). Peers may then take this node's
+        store for one that was rolled back, so the checks allow the node to halt for that reason."""
         self.suspected_until: dict[str, int] = {}
         """Peer → the time until which a campaign on this machine may depose a leader on that peer,
         because the peer was degraded when the campaign's pre-vote may have begun (P82)."""

@@ -1,5 +1,6 @@
 """A gateway worker: keeps the gates, and runs or forwards queries as the real one does.
 
+A *gate* admits the queries of one database to its local replica, and the node opens and closes it.
 A closed gate admits nothing, and its acknowledgement gives the number of queries still in flight
 (P30). All queries that wait for one database share one request. Use is reported at most
 once a second (R41). A statement that may have run is never sent again.

@@ -152,7 +152,8 @@ async def _run_steps(walk: Walk) -> bool:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the demo. Returns 0 if every step passed, 1 if not, and 2 if it could not start."""
+    """Run the demo, and return its exit code. That is 2 if rqlited is missing or the directory was
+    used before, 0 if every step passed and no node ended by itself, and otherwise 1."""
     parser = argparse.ArgumentParser(
         prog="python -m runtime.cli.demo", description="A walk through a database's life."
     )

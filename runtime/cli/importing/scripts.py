@@ -26,9 +26,9 @@ from runtime.sandbox.files.sqlite_file import connected, count
 from torpor.cli.progress import progress
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")
-"""Matches a line that may end a statement or a comment. Only after such a line is SQLite asked
-whether the statement is complete, because asking after every line would take quadratic time for a
-long statement."""
+"""Matches a line that may end a statement or a comment. Within a statement of many lines, the check
+whether it is complete is skipped after lines that cannot end it, because checking after every line
+would take quadratic time."""
 _TERMINATORS: Final = ("go", "/")
 """The sqlite3 shell treats a line that has only one of these words as a semicolon."""
 _DISPLAY: Final = re.compile(
@@ -62,8 +62,8 @@ first two lines of their dumps are the same."""
 _OMITTED_BY_RQLITE: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
-"""Finds the tables that have 500 columns or more, or quotes in their names. A dump of rqlite 8.26.7
-silently omits the rows of such tables."""
+"""Finds the tables that have 500 columns or more, a single quote in their name, or a double quote
+in a column's name. A dump of rqlite 8.26.7 silently omits the rows of such tables."""
 _ADVISE_SHELL: Final = "load it with sqlite3, and import the file that this writes"
 _ADVISE_BINARY_FILE: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 

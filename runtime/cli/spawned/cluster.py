@@ -78,8 +78,9 @@ def join(settings: dict[str, dict[str, Any]], founder: SpawnedNode) -> None:
 
 
 async def formed(nodes: Sequence[SpawnedNode]) -> None:
-    """Wait until every node sees all others as live, knows their names, and has finished syncing
-    (P61). Raises :class:`NodeDidNotStart` after :data:`FORMED_WITHIN` seconds."""
+    """Wait until every node sees all others as live, knows their names, and has finished syncing,
+    which means that it has merged the database directories of a majority (P61). Raises
+    :class:`NodeDidNotStart` after :data:`FORMED_WITHIN` seconds."""
     with trio.move_on_after(FORMED_WITHIN):
         names = sorted([_configured_name(await node_rpc(node, "status")) for node in nodes])
         for node in nodes:
@@ -91,7 +92,8 @@ async def formed(nodes: Sequence[SpawnedNode]) -> None:
 
 async def _sees_all_nodes(node: SpawnedNode, names: list[str]) -> bool:
     """Return whether the node has finished syncing, and sees exactly the nodes with these sorted
-    names as eligible."""
+    names as eligible. An eligible node is live, has finished syncing, and is in contact with a
+    majority of the nodes."""
     status = await node_rpc(node, "status")
     seen = sorted(_configured_name(peer) for peer in status["peers"] if peer["eligible"])
     return not status["syncing"] and seen == names

@@ -41,7 +41,9 @@ which Linux gives to outgoing connections."""
 
 
 class NodeDidNotStart(Exception):
-    """A node exited or timed out before it began to serve, or no free ports were found for it."""
+    """Spawned nodes could not be brought into service, for example because one exited, no ports
+    were free, or their cluster did not form in time. ``torpor up`` also raises this for an unusable
+    directory or settings, and when its last running node exits. The message is for the user."""
 
 
 @frozen

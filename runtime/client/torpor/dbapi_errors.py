@@ -45,7 +45,8 @@ class InterfaceError(Error):
 
 
 class DatabaseError(Error):
-    """The base of all errors that concern the database rather than the driver."""
+    """The base of all errors that concern the database rather than the driver. This class itself is
+    raised if SQLite reports that the database is corrupt."""
 
 
 class DataError(DatabaseError):
@@ -53,12 +54,13 @@ class DataError(DatabaseError):
 
 
 class OperationalError(DatabaseError):
-    """SQLite cannot run the statement (syntax, an unknown table), the transaction was rolled back,
-    no gateway answered, the key is not valid, or the database is full or missing."""
+    """A call has failed for a reason that has no more specific class. For example, SQLite cannot
+    run the statement (syntax, an unknown table), the transaction was rolled back, no gateway
+    answered, the key is not valid, or the database is full or missing."""
 
 
 class IntegrityError(DatabaseError):
-    """The statement would break a constraint."""
+    """The statement would break a constraint, or SQLite reports a datatype mismatch."""
 
 
 class InternalError(DatabaseError):
@@ -66,7 +68,8 @@ class InternalError(DatabaseError):
 
 
 class ProgrammingError(DatabaseError):
-    """The arguments do not fit the statement, or the cursor or connection is closed."""
+    """The program has used the interface wrongly. For example, the arguments do not fit the
+    statement, ``execute`` got several statements, or the cursor or connection is closed."""
 
 
 class NotSupportedError(DatabaseError):

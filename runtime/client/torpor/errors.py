@@ -81,11 +81,13 @@ class TorporError(Exception):
 
 
 class Refused(TorporError):
-    """The request was rejected, and would be rejected again. Do not retry it unchanged."""
+    """The request was rejected. Repeating it unchanged usually fails again. If ``type`` is
+    ``rate-limited``, however, it may succeed later."""
 
 
 class SQLError(Refused):
-    """SQLite rejected a statement: bad syntax, an unknown table, or a violated constraint."""
+    """SQLite rejected a statement, for example for bad syntax, an unknown table or a violated
+    constraint."""
 
 
 class SQLRefused(Refused):
@@ -105,8 +107,8 @@ class NoSuchDatabase(Refused):
 
 
 class NotInHistory(Refused):
-    """The requested point in a database's history is not available: it is older than the history
-    that is kept, is in the future, lies in a gap of the history, or is an unknown bookmark."""
+    """A database's history does not have the requested point, write or bookmark. A point may be
+    older than the history that is kept, be in the future, or lie in a gap of the history."""
 
 
 class CursorReset(Refused):
@@ -137,15 +139,17 @@ class Unreachable(Unavailable):
 
 
 class Timeout(Unavailable):
-    """There was no answer in time. Nothing was written."""
+    """The call did not finish within the client's timeout, or within one of the server's. Nothing
+    was written."""
 
 
 class Conflict(TorporError):
-    """The transaction was rolled back, because rows that it had read have changed, it did not get
-    the write lock in time, or it was idle for too long. Run it again from its beginning.
+    """The transaction was rolled back, for example because rows that it had read have changed, it
+    did not get the write lock in time, or it was idle for too long. Run it again from the start.
 
-    If ``type`` is ``exists``, the error means instead that the name of a new fork is already
-    taken."""
+    Other calls raise this if they conflict with the present state, and ``detail`` then says how.
+    Examples are a fork to a name that is taken (``type`` is ``exists``), a revert of rows that were
+    changed again, and a push of migrations that contradict those pushed before."""
 
 
 class MayHaveCommitted(TorporError):

@@ -1,5 +1,9 @@
 """The results of :class:`torpor.Admin` and :class:`torpor.AsyncAdmin`, and the requests that return
-them. Times are Unix seconds, and sizes are bytes."""
+them. Times are Unix seconds, and sizes are bytes.
+
+A database's *members* are the nodes that have its replicas. A *migration set* is a pattern of
+database names with the numbered schema migrations for those databases. To *push* migrations is to
+add them to a set, and their *rollout* then applies them to its databases."""
 
 from __future__ import annotations
 

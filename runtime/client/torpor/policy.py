@@ -59,7 +59,7 @@ LONGEST_PAUSE: Final = 1.0
 """The longest backoff, in seconds, between two rounds of tries through all gateways. The backoff
 doubles after each round, and has jitter so that clients do not retry in step."""
 AVOIDED: Final = 2.0
-"""A gateway that has failed is tried last for this many seconds."""
+"""For this many seconds after a gateway has failed, calls try the healthy gateways before it."""
 _SILENT_AFTER_S: Final = 1.0
 """If a try fails without a response after at least this many seconds, or at the call's deadline,
 its gateway is marked as silent. Silent gateways are tried last."""
@@ -68,8 +68,8 @@ _GATEWAY_PROBLEMS: Final = ("unreachable", "broken", "stopping", "not-a-member")
 informative comes first."""
 _SHORTCUT_PROBLEMS: Final = ("unauthorized", "not-understood")
 """If a gateway that was tried only as the likely leader fails with one of these problem types, the
-call goes on to the usual gateway. The first may not know a new key yet, or its address may be
-wrong."""
+call goes on to the usual gateway. The gateway that failed may not know a new API key yet, or its
+address may be wrong."""
 TRIES: Final = 10
 """The default for the maximum number of attempts that ``atomically`` makes at a transaction."""
 _FIRST_CONFLICT_PAUSE: Final = 0.005
@@ -193,8 +193,8 @@ class Gateways:
         return copied
 
     def _rotated(self) -> list[str]:
-        """Return the gateways in their configured order, rotated so that the usual one comes
-        first."""
+        """Return the gateways in their configured order, rotated so that the one that last served a
+        call comes first."""
         start = self._peers.index(self._first)
         return [*self._peers[start:], *self._peers[:start]]
 

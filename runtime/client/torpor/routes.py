@@ -36,9 +36,9 @@ class Routes:
         """The time at which each gateway has last responded or failed."""
 
     def best(self, database: Name, peers: Sequence[str], now: float, *, search: bool) -> str | None:
-        """Return the first of ``peers`` that is known to lead the database. If there is none and
-        ``search`` is true, return one that was not tried recently and so may be the leader.
-        Otherwise return None."""
+        """Return the first of ``peers`` whose node is known to lead the database. If the leader is
+        known but its address is not, and ``search`` is true, return one that was not tried recently
+        and so may be the leader's. Otherwise return None."""
         leader = self._leaders.get(database)
         if leader is None:
             return None
@@ -64,6 +64,7 @@ class Routes:
             self._leaders[database] = leader
 
     def failed(self, peer: str, now: float) -> None:
-        """Stop preferring a gateway that has failed, for :data:`RECHECK_S`."""
+        """Forget which node is behind a gateway that has failed. :meth:`best` then does not return
+        it for :data:`RECHECK_S`, unless a response names its node again."""
         self._tried[peer] = now
         self._nodes.pop(peer, None)

@@ -1,7 +1,8 @@
 """The client's side of ``/v1/database/session``: one SQLite connection.
 
 This module does no I/O, so the DB-API module and both clients share it. A method that needs the
-server returns an :data:`Exchange`, and nothing happens until a client's ``drive`` runs that.
+server returns an :data:`Exchange`, and nothing happens until a client's ``drive`` runs that. Each
+request of a session is a *step*. Steps are numbered, so the server recognizes a repeated one.
 
 The server keeps a session only while it holds a transaction, temporary objects or a cursor, and
 ends it when it is idle. :class:`Session` hides that where it safely can. Its transaction is in one
@@ -92,8 +93,9 @@ class _Transaction:
     begin: str | None
     """The statement that opens the transaction, or None if a SAVEPOINT opens it."""
     implicit: bool = False
-    """Whether Python's sqlite3 would be outside a transaction here, because there was no BEGIN,
-    SAVEPOINT or DML."""
+    """Whether the driver began this transaction, and the program has run no SAVEPOINT or DML in it.
+    Python's sqlite3 would have no transaction open then, so statements that only work outside one,
+    such as VACUUM, are treated specially."""
     open: bool = False
     """Whether the transaction is open on the server."""
     wrote: bool = False
@@ -577,7 +579,7 @@ class TransactionSession(Session):
 def _bind_for_transaction(statement: Statement) -> Bound:
     """Prepare a statement for a :class:`TransactionSession`. Raises :class:`SQLRefused` if its text
     would begin or end a transaction. The statement counts as a write even if it only reads, so that
-    the transaction is never resumed."""
+    the transaction is aborted, and not reopened, if its session expires."""
     text, args = (statement, None) if isinstance(statement, str) else statement
     for sql in split(text):
         if sql.kind in (Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK):

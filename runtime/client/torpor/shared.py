@@ -1,8 +1,8 @@
 """What all DB-API connections of a process share for one cluster.
 
 Django closes its connection after each page, and a program may have an engine for each tenant. So
-the sockets, the certificates and the list of silent gateways have to outlive a connection. Keys are
-not kept here, so nothing grows with the number of tenants or tokens.
+the sockets, the certificates and the list of gateways that do not respond have to outlive a
+connection. Keys are not kept here, so nothing grows with the number of tenants or tokens.
 """
 
 from __future__ import annotations

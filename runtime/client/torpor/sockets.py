@@ -25,8 +25,8 @@ KEPT_S: Final = 3.0
 closes idle connections after five seconds. The client discards them earlier, so that a connection
 is never closed just as a write is sent on it."""
 _SMALL_BYTES: Final = 32 * 1024
-"""The largest request body that counts as small. Such a body fits into the socket's receive buffer
-even if the gateway is not reading."""
+"""The largest request body that is sent on an ordinary, reusable connection (see :func:`is_large`).
+Such a body fits into the gateway's receive buffer even if the gateway is not reading."""
 
 
 def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:

@@ -63,7 +63,8 @@ class Sql:
 
     @property
     def begins_implicitly(self) -> bool:
-        """Whether the statement begins a transaction on a DB-API connection without autocommit."""
+        """Whether the driver sends a BEGIN before this statement if no transaction is open, on a
+        DB-API connection with ``autocommit=False``."""
         return not self.controls_transaction and self.verb not in ("PRAGMA", "VACUUM")
 
     @property

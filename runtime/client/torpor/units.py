@@ -25,8 +25,9 @@ def seconds(text: str) -> float | None:
 
 
 def format_duration(seconds: float) -> str:
-    """Format seconds in the shortest exact form: 60 is ``60s``, 0.25 is ``250ms``, and 7200 is
-    ``2h``."""
+    """Format seconds as whole days, hours or minutes if possible, and otherwise as seconds or
+    milliseconds with up to three decimals: 7200 is ``2h``, and 0.25 is ``250ms``. As exceptions, 60
+    is ``60s``, and 0 has no unit."""
     if seconds == 0:
         return "0"
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):

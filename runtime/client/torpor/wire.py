@@ -24,7 +24,8 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 
 class NetworkError(Exception):
-    """A connection could not be made, has ended, or has delivered something other than HTTP."""
+    """A request got no complete HTTP response. For example, the connection could not be made or has
+    ended, the gateway did not respond in time, or what it sent is not HTTP."""
 
 
 @frozen

@@ -7,6 +7,9 @@ channel, and a worker without a channel stops serving (P30).
 Inputs and effects of the engine travel as they are (:mod:`protocol.workers`). An input leaves its
 worker with 0 as ``now``, and the node's driver sets the time. The classes here are the frames that
 the engine does not know, or to which the node adds something, such as the password in a gate.
+
+An *incarnation* is the unique id of a database. A *gate* says whether a worker may send queries to
+a database's local replica. A *batch* is a group of writes that share one entry of the Raft log.
 """
 
 from __future__ import annotations
@@ -163,9 +166,9 @@ class Gate:
     """A number that distinguishes this rqlited process from earlier ones of the same replica, which
     may have had other files at the path ``file``."""
     baseline: int = 0
-    """How many batches of writes the database had when this rqlited became ready. A follower is
-    ready before it has applied its log, and until then its files show only its last snapshot,
-    however old that is."""
+    """How many batches of writes the database had when this rqlited became ready. The worker does
+    not read from the files until they have that many, because a follower is ready before it has
+    applied its log, and its files then show only its last snapshot."""
     raft: RaftPort = field(factory=RaftPort)
     handover: bool = False
     """Whether the gate is closed only for a transfer of leadership. Queries then wait for it to
@@ -183,8 +186,8 @@ class Restarting:
 @frozen
 class NewLeader:
     """Tells a worker that a database has another Raft leader, or that the local rqlited has lost
-    its leader. That rqlited may have forwarded queries to the previous leader, which may never
-    answer them."""
+    its leader. The worker then waits only briefly for requests that are in flight, because that
+    rqlited may have forwarded them to the previous leader, which may never answer."""
 
     incarnation: str
     is_elsewhere: bool = False
@@ -226,7 +229,7 @@ class Drain:
 @frozen
 class Answer:
     """The response to a request that has failed or returns nothing. An empty ``type`` means
-    success: for example, the database is dropped, or its :class:`Gate` was sent before.
+    success, and any other is the type of the error.
 
     Unlike :class:`protocol.effects.Answer`, it can carry any type of
     :mod:`runtime.common.requests.problems`, because an :class:`Operate` also fails for reasons that
@@ -243,8 +246,9 @@ class SealedReplica:
     """Whether the replica of a hibernating database may be read. Answers :class:`ReadSealed`.
 
     ``open`` means that the replica had the newest rows when the worker sent its request (P35). An
-    empty ``incarnation`` means that there is nothing to read here. Any other frame answers no
-    request: it closes the replica, and the worker acknowledges it with :class:`SealedAck`.
+    empty ``incarnation`` means that there is nothing to read here. If ``incarnation`` is set and
+    ``open`` is not, the frame is no response: it forbids further reads of the replica, and the
+    worker acknowledges it with :class:`SealedAck`.
     """
 
     app: str
@@ -495,8 +499,8 @@ class Served:
     """When the worker began to collect the counts of this report, in seconds on the machine's
     monotonic clock."""
     over_share: tuple[tuple[str, str, str, int], ...] = ()
-    """Each entry has an application, a database's name, a pool, and how often the database has
-    reached its share of that pool."""
+    """Each entry has an application, a database's name, one of the worker's limited resources (such
+    as ``exports``), and how often the database was denied more than its fair share of that."""
 
 
 ToWorker = (

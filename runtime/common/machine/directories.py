@@ -2,6 +2,8 @@
 
 Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class:`ReplicaFiles`.
 
+An *incarnation* is the unique id of a database. Its *history* is the archive of its past writes.
+
 - Names are validated here again, so none can escape the data directory.
 - A directory is *intact* if it has its own marker and Raft state. Otherwise it is never restarted,
   because an empty member could displace the real data (P54).
@@ -327,7 +329,8 @@ class Directories:
                     yield entry.name, below.name, below.path
 
     def with_run_record(self) -> list[ReplicaFiles]:
-        """Return the replicas that have a ``run.json``, and so were not stopped cleanly."""
+        """Return the replicas that have a ``run.json``, which means that their rqlited is still
+        running, or was not stopped cleanly."""
         return [
             self.replica(name, incarnation)
             for name, incarnation, path in self._walk()

@@ -25,7 +25,7 @@ LOOPBACK: Final = "127.0.0.1"
 :mod:`runtime.node.rqlited.relay`."""
 _SERVERS: Final = (10_000, 14_999)
 """The range from which :func:`free_port` chooses. It lies below the ports of outgoing connections
-(from 32768 on Linux), and below those that the settings give rqlited."""
+(from 32768 on Linux), and outside the default ranges for rqlited's ports."""
 _CURSOR: Final = count(os.getpid() * 997)
 """A counter that gives the offset in :data:`_SERVERS` of the next port to try. Each process begins
 at a different offset, so that two rarely choose the same port."""

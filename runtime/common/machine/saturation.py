@@ -19,7 +19,8 @@ MIN_IDLE_CORES: Final = 0.1
 """The machine is saturated if fewer cores than this were idle."""
 SAMPLE_INTERVAL_S: Final = 0.5
 HOLD_S: Final = 2.0
-"""Saturation is reported for this long afterwards, since throttling may be what ended it."""
+"""After a sample without idle time, the machine counts as saturated for this many seconds. Later
+samples may show idle time only because imports are being throttled."""
 
 
 def idle_seconds() -> float:

@@ -54,8 +54,8 @@ encode the command's type."""
 
 
 class Unreadable(Exception):
-    """Raised if the Raft log's file is damaged, or if rqlited has changed it while it was being
-    read."""
+    """Raised if the Raft log's file is damaged, has a layout that this module does not support, or
+    was changed by rqlited while it was being read."""
 
 
 class Entry(msgspec.Struct, rename="pascal"):

@@ -10,8 +10,10 @@ file, so a page is read with one system call, and updated in place. Every page h
 the leaves of SQLite's freelist and its lock-byte page. The two counters in the first page (at the
 offsets 24 and 92) are stored as zeros.
 
-``head`` in the table ``state`` is a random number that names the contents of the inner file. Each
-change set replaces it. A replica that has missed a batch sets it to NULL, and is not read.
+A *batch* is one entry of the Raft log, with the changes of one or more writes. The *writer* is the
+gateway worker that sends a database's batches. ``head`` in the table ``state`` is a random number
+that identifies the contents of the inner file, and each batch that changes them replaces it. A
+replica that has missed a batch sets it to NULL, and is not read.
 
 An *edit* is a position in the inner file (the page's number times :data:`PAGE`, plus an offset),
 and the bytes to put there. Inserting it into the view ``edits`` applies it.

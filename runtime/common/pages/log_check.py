@@ -3,6 +3,9 @@
 If SQLite fails to apply an entry, as after one I/O error, rqlited goes on with the next entry. The
 file then differs from what every other member, a restart and the backup make of the same log.
 
+A *batch* is a log entry with tenants' writes. A *takeover* is the entry with which a new writer
+raises the fencing token, after which the batches of earlier writers are *fenced*, and do nothing.
+
 Every batch and every takeover changes the row of the table ``state``, in the same transaction as
 its pages, and how it does so depends only on that row (:mod:`runtime.common.sql.batch`). So this
 module computes from the log which values the row must take, and looks for the file's row among
@@ -141,8 +144,8 @@ class LogCheck:
         """The highest index of a log entry whose effect a comparison has found in the file. That
         entry is therefore committed and applied."""
         self.configured = 0
-        """An upper bound on the index of the last change of Raft's members, among the entries up to
-        where the comparisons have got."""
+        """A log index after which the entries compared so far have no change of Raft's members. It
+        is the index of the last such change, or a later one if comparisons have skipped entries."""
 
     def compare(self) -> Comparison:
         """Compare the file with the log. This blocks, and may read all entries since the last

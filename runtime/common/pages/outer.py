@@ -1,5 +1,9 @@
 """Reads the pages of the inner file out of the outer file, and verifies each one.
 
+The *outer file* is the SQLite file that rqlited replicates. The *inner file* is the tenant's
+database, whose pages are the rows of the outer file's table ``pages``. The *head* is a random
+number that identifies the inner file's contents. See :mod:`runtime.common.pages.layout`.
+
 The table ``pages`` is searched here, by its B-tree (https://sqlite.org/fileformat2.html#btree),
 because a query for each page would be several times slower. SQLite reads the other tables.
 """
@@ -66,8 +70,8 @@ _read_page_number: Final = struct.Struct(">I").unpack_from
 
 
 class Damaged(Exception):
-    """Raised if a replica has missed a write, or its file has wrong bytes. The message says what
-    was found."""
+    """Raised if a replica's data cannot be trusted: for example, it has missed a write, or its
+    file, snapshot or Raft log is corrupt or has an unknown format. The message says which."""
 
 
 class Touched(Damaged):

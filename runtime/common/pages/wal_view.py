@@ -1,4 +1,4 @@
-"""Reads one committed state of the outer file.
+"""Reads one committed state of the *outer file*, which is the SQLite file that rqlited replicates.
 
 The files may belong to a running rqlited. They are read as bytes and never locked, because a reader
 that SQLite knows of can make rqlited's snapshot fail and lose rows (P36). The index of the

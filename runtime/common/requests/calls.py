@@ -3,7 +3,11 @@ limits, and whether it may have written. The SQL or other work that it requests 
 :mod:`runtime.common.sql.work`.
 
 The gateway may make several attempts at one request. If any attempt may have written, the error for
-the client says so, even if a later attempt certainly did nothing."""
+the client says so, even if a later attempt certainly did nothing.
+
+An *incarnation* is the unique id of a database. One that is dropped and created again under the
+same name gets a new id. A *share* is the part of a worker's resources that one tenant may use
+(:mod:`runtime.common.requests.shares`)."""
 
 from __future__ import annotations
 
@@ -174,9 +178,9 @@ class Ticket(msgspec.Struct, eq=False):
     """How many bytes of the request's body count against its tenant's share of the memory for
     request bodies."""
     problem: str = ""
-    """The problem type of the worst error inside a response that has the HTTP status 200, as those
-    of sessions and of libSQL's Hrana protocol do. It is empty without an error. See
-    :meth:`report`."""
+    """The type of an error in the body of a response with the HTTP status 200, which is how
+    sessions and libSQL's Hrana protocol report errors. Of several errors, this is the last server
+    error (5xx), or else the first error. It is empty if there was none."""
     leader: str = ""
     """The peer id of the node that has served the request as its database's leader, or as a relay
     to it. It is empty if no leader was needed."""
@@ -232,7 +236,8 @@ class Call(msgspec.Struct, frozen=True):
     """Whether the call creates its database if that does not exist (R23). For a client's
     statements, only :mod:`runtime.gateway.api.missing` sets this."""
     never_creates: bool = False
-    """The client has forbidden its statements to create their database (:data:`CREATE`)."""
+    """Whether the client has sent the header :data:`CREATE`, so that its statements must not create
+    a missing database."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""
@@ -355,9 +360,10 @@ class Call(msgspec.Struct, frozen=True):
 
 
 def checked(call: Call, name: str) -> str:
-    """Return the database name if it is valid (R3) and the caller's key opens it (R24), and
-    charge the request to its rate and its share, once. This precedes any other use of the name, so
-    an error does not reveal whether the database exists. Raises :class:`ApiError`."""
+    """Check that a database name is valid (R3) and that the caller may access it (R24), and return
+    it. The first check of a name also counts the request against that database's rate limit. Call
+    this before any other use of the name, so that an error does not reveal whether the database
+    exists. Raises :class:`ApiError`."""
     if not call.caller.opens(_valid(call.caller.app, name)):
         raise ApiError(
             "forbidden",

@@ -95,9 +95,9 @@ class Shares:
             self.release(tenant)
 
     async def wait(self, tenant: Tenant, deadline: float) -> None:
-        """Take one unit, waiting for it until ``deadline`` on the event loop's clock. The waiting
-        tenant that holds the fewest units is served first. Raises :class:`ApiError` (``busy``) at
-        the deadline."""
+        """Take one unit, waiting for it until ``deadline`` on the event loop's clock. Waiting
+        tenants are served in the order of :meth:`_grant`, and not in that of their arrival. Raises
+        :class:`ApiError` (``busy``) at the deadline."""
         if tenant not in self._waiting and self.try_take(tenant):
             return
         granted = asyncio.get_running_loop().create_future()
@@ -126,7 +126,8 @@ class Shares:
             self._grant()
 
     def _grant(self) -> None:
-        """Give free units to waiting tenants, first to those that hold the fewest."""
+        """Give free units to waiting tenants. The application that holds the fewest units comes
+        first, and within it the database that holds the fewest."""
 
         def holdings(tenant: Tenant) -> tuple[int, int]:
             return self._of_app.get(tenant[0], 0), self._of_tenant.get(tenant, 0)

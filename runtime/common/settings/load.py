@@ -223,8 +223,9 @@ line."""
 
 
 def check_ports(settings: Settings, locations: Mapping[str, Location], whole: Location) -> None:
-    """Reject port ranges that are reversed, overlap, are too small, or contain one of the node's
-    own ports (R13, R61)."""
+    """Raise :class:`SettingsError` if rqlited's port ranges are reversed, overlap, are too small,
+    or contain one of the node's own ports, or if two of the node's own ports are equal (R13,
+    R61)."""
     database = settings.database
 
     def fail(reason: str, *keys: str) -> None:

@@ -23,7 +23,7 @@ _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
 
 class InvalidPair(Exception):
     """Raised if the certificate and key cannot be used. ``of`` says which of the two files is at
-    fault. The message does not include that file's path."""
+    fault. Only :func:`check` adds that file's path to the message."""
 
     def __init__(self, of: Literal["certificate", "key"], reason: str) -> None:
         super().__init__(reason)
@@ -44,8 +44,8 @@ class Pair:
 
 def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
     """Check that the paths of the certificate and the key are either both given or both None. If
-    ``files`` is true, also validate their contents. Raises :class:`InvalidPair`, with the path in
-    its message."""
+    ``files`` is true, also validate their contents. Raises :class:`InvalidPair`, whose message
+    begins with a file's path if that file is unreadable or invalid."""
     if (certificate is None) != (key is None):
         raise (
             InvalidPair("key", "needs gateway.tls_certificate beside it")

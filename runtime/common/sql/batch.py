@@ -7,7 +7,8 @@ from a tenant or a sandbox is only ever an argument. A batch is sent in Protocol
 
 A batch begins with the *fence*, with which each replica compares the writer's position and head
 with its own. The other statements take effect only if those are equal. A position is a
-fencing token, whose column is named ``epoch``, and a batch count.
+fencing token, whose column is named ``epoch``, and a batch count. The *head* is a random number
+that identifies the database's contents. The *writer* is the gateway worker that sends the batches.
 
 =========================================  =======================================================
 The replica has …                          So the fence …
@@ -136,8 +137,9 @@ class Batch:
     foreign_keys: bool | None = None
 
     def statements(self, after: WriterState) -> list[Sql]:
-        """Return the SQL statements of this batch. They take effect only on a replica that has the
-        fencing token and the batch count in ``after``. Raises :class:`Invalid`."""
+        """Return the SQL statements of this batch, beginning with its fence. The others take effect
+        only on a replica that has the fencing token and the batch count in ``after``. Raises
+        :class:`Invalid`."""
         accepted = _accepted(after)
         statements = [_fence(after, self.changes, self.origins)]
         if self.changes is not None:

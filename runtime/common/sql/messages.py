@@ -3,6 +3,12 @@
 The worker sends a :class:`SandboxJob` and gets a :class:`Reply`, in MessagePack. It trusts nothing
 in a reply: answers go only to clients of the database that the sandbox serves, and
 :mod:`runtime.common.sql.batch` passes a change set to rqlited as arguments.
+
+The worker that holds a database's *write lock* is its *writer*. A sandbox runs the writes, and
+returns the changed pages as a *change set*, which the writer replicates in a *batch*: one entry of
+the Raft log, which several requests may share. Each new writer raises the *fencing token*, so that
+the batches of earlier writers have no effect. A *session* is a series of requests that share one
+SQLite connection. A *revert* undoes one earlier request, and keeps all later ones.
 """
 
 from __future__ import annotations
@@ -427,8 +433,8 @@ class Effect(Struct, omit_defaults=True):
 
     tables: Annotated[dict[_Table, Counts], Meta(max_length=EFFECT_TABLES)] = {}
     schema: bool = False
-    """Whether the request has changed the schema or the file's header, or more tables than can be
-    listed."""
+    """Whether the request has changed the schema or the file's header. It is also set if the
+    changed tables could not be listed, for example because they are too many."""
     reload: _Tables = []
     """The tables that have changes which are not in ``rows``."""
     indexes: _Tables = []
@@ -440,8 +446,8 @@ class Effect(Struct, omit_defaults=True):
     replaced row had, unless that is its key."""
     version: _Count = 0
     """The version of this format. In version 1, the fields after this one are filled in, and
-    ``rows`` marks replaced rows. The version is 0 in the logs of Torpor 0.3.0, and if the request
-    has changed too many tables."""
+    ``rows`` marks replaced rows. The version is 0 in the logs of Torpor 0.3.0, if nothing has
+    changed, and if the changed tables could not be listed."""
     same_tables: bool = False
     """Whether all tables have the same definitions and row ids as before, although ``schema`` is
     set."""
@@ -450,7 +456,8 @@ class Effect(Struct, omit_defaults=True):
     renamed, renumbered by VACUUM, or given other triggers or columns. An added column does not
     count."""
     direct: bool = False
-    """Whether a statement has written to a virtual table directly, and not through a trigger."""
+    """Whether a virtual table was written without a trigger: by a statement on that table, or by a
+    revert that has restored its shadow tables."""
     reverts: _Short = ""
     """If this request is a revert that has undone another request completely, the
     :attr:`runtime.common.sql.reverts.LoggedRequest.name` of that request. Otherwise this is

@@ -10,8 +10,8 @@ from runtime.common.pages.compression import decompress
 from runtime.common.sql.messages import Failure, Outcome, decode
 
 OUTCOME_BYTES: Final = 2 << 20
-"""The maximum size of an outcome that is stored with an idempotency key, after the rows of its
-results have been left out."""
+"""The maximum size of an encoded outcome that is stored with an idempotency key, before
+compression. A larger outcome is stored with empty results."""
 _DEFLATED: Final = b"x"
 """The first byte of data that zlib has compressed. No uncompressed outcome begins with this byte,
 so it shows whether a stored outcome is compressed."""

@@ -1,5 +1,8 @@
 """The steps of a revert, which a worker sends to the sandbox of a session.
 
+A *revert* undoes one earlier request, and keeps all later ones. A *batch* is a group of requests
+that were committed together, and its *position* is its place in the database's history.
+
 The worker passes on the log from the reverted request onwards (:class:`Note`). The sandbox responds
 with the requests whose rows it lacks, and gets the states before and after each
 (:class:`Compare`). The worker repeats that under the write lock for the last few writes, and ends
@@ -40,7 +43,7 @@ def order_of(name: str) -> tuple[Position, int]:
 
 class Note(Struct, frozen=True, tag=True):
     """The step of a revert that gives the sandbox the next ``requests`` of the database's history.
-    The first step begins with the whole batch of the request to revert, whose name is ``target``.
+    ``target`` is the name of the request to revert, and the first step begins with its whole batch.
     If ``last`` is true, there are no more requests at present, and the result is a
     :class:`Pending`."""
 

@@ -1,5 +1,10 @@
 """A migration set: the migrations of all databases that match a pattern, and their rollout.
 
+A *push* stores new migrations in a set, after a trial run that is called its *rehearsal*. The
+*rollout* then applies them in *waves* of databases. Once they are *released*, a database that still
+lacks them is migrated before its next statement. It is *slow* if a client would wait too long for
+that.
+
 Nodes store sets (:mod:`runtime.node.migrations.store`) and send them to their workers, which
 enforce them (:mod:`runtime.gateway.routing.schema_gate`). See ``specs/design/migrations.md``.
 """
@@ -53,8 +58,8 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     so that a new or restored database of the same name is migrated as usual."""
 
     def needs_rollout(self, name: str) -> bool:
-        """Return whether a rollout has to migrate this database even if it hibernates, because it
-        is slow or has failed."""
+        """Return whether a rollout has to migrate this database even if it hibernates. That is so
+        if its migration is slow, or has failed in a way that no client's statement retries."""
         return name in self.final or name in self.slow or ALL_OTHERS in self.slow
 
     @property

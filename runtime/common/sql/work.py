@@ -45,8 +45,8 @@ class Migrate(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Migrated(Struct, frozen=True):
-    """The result of :class:`Migrate`. The database has at least schema ``number``. If the next
-    migration has failed, ``fault`` says why."""
+    """The result of :class:`Migrate`. The database has all migrations up to ``number``, and perhaps
+    more. If the next migration has failed, ``fault`` says why."""
 
     number: int
     fault: Fault | None = None

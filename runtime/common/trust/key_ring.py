@@ -54,8 +54,8 @@ def local_key(digest: str, app: str, scope: Scope) -> ApiKey:
 class KeyRing:
     """The keys that a worker knows, including revoked and expired ones.
 
-    ``keys`` and ``scopes`` come from the settings, by digest. :meth:`put` adds those of the
-    directory, which replace a key of the settings."""
+    ``keys`` and ``scopes`` come from the node's settings, and map a key's digest to its application
+    and scope. :meth:`put` adds the cluster's keys, which replace any with the same digest."""
 
     def __init__(self, keys: Mapping[str, str], scopes: Mapping[str, str]) -> None:
         self._found_by: dict[bytes, dict[bytes, ApiKey]] = {}

@@ -3,10 +3,12 @@
 - An issuer has one algorithm and one key of the right kind for it, both fixed when the worker
   starts. So a token cannot choose how it is verified.
 - A token must be meant for us.
-- The cluster is an issuer too, with a key derived from its secret. Its tokens name an incarnation
-  and a token generation, by which they are revoked (P24). Nothing revokes those of other issuers,
-  so they must have an expiry.
-- The cluster's tokens name their secret, and end only if a rotation says so.
+- The cluster is an issuer too, with a key derived from its secret. Its tokens have the unique id
+  (incarnation) of their database, and the value of that database's revocation counter (generation).
+  Raising the counter revokes them (P24). Nothing revokes the tokens of other issuers, so they must
+  have an expiry.
+- The cluster's tokens also have the id of the secret that signed them. They stay valid when that
+  secret is rotated, unless the rotation sets a time at which they end.
 
 jwt and cryptography are loaded at the start only where the settings name an issuer. Without them a
 worker starts a tenth faster.

@@ -238,7 +238,7 @@ def _route_headers(node: str, leader: str) -> Headers:
 
 async def _body_chunks(exchange: Exchange) -> AsyncIterator[bytes]:
     """Yield the request's body in chunks, as it arrives. Raises :class:`ApiError` if the client
-    leaves before the body is complete."""
+    leaves before the body is complete, or its credential expires or is revoked meanwhile."""
     while exchange.more_body or exchange.body:
         yield await exchange.read()
 

@@ -38,9 +38,9 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.pool import files
 
 _TRIES: Final = 3
-"""How often an import into an existing, empty database is tried. An attempt fails if the database's
-Raft log has grown since it was found empty, which also happens without a write, for example in an
-election."""
+"""How many times an import into an existing, empty database is tried. An attempt fails if the
+database's Raft log has grown since it was found empty, which also happens without a write, for
+example in an election."""
 _CONTENTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"
 _UPLOAD_SIZE_FACTOR: Final = 4
 """An uploaded file may be this many times ``database.max_size``, because its free pages are not

@@ -30,7 +30,8 @@ from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.queues import Queues
 
 LONGEST_REST_S: Final = 0.25
-"""The longest pause between two runs of one management operation for the same caller."""
+"""After a management operation below ``/v1/admin/``, the same caller's next request for it waits
+for as long as the last one took, but at most this long. Operators and long polls are exempt."""
 
 N = TypeVar("N", bound=Named)
 

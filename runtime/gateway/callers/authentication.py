@@ -262,8 +262,9 @@ def _unless_system_app(caller: Caller) -> Caller:
 
 
 def _operator_app(app: str) -> str:
-    """Validate and return the name of the application for which an operator key acts. Raises
-    :class:`ApiError` if the name is missing or invalid."""
+    """Return the name of the application for which an operator key acts, or raise :class:`ApiError`
+    if it is empty or invalid. :data:`NO_APP`, which marks a request that needs no application, is
+    accepted too."""
     try:
         return app if app is NO_APP else DatabaseName(app, "any").app
     except InvalidName:

@@ -36,13 +36,15 @@ from runtime.common.requests.rates import Rates
 from runtime.common.requests.shares import Tenant
 
 ALONE_AFTER_S: Final = 2.0
-"""An application is alone when no other has sent a request for this long."""
+"""An application counts as alone when no other has sent a request for this long. Its heavy work is
+then not throttled, and its large requests pause less often."""
 SATURATED_S: Final = 0.001
 """The worker is saturated when a callback has waited this long for the event loop."""
 PER_ITERATION: Final = 4
 """The number of requests that an application with a queue may begin in each loop iteration."""
 QUEUE_TIMEOUT_S: Final = 0.5
-"""How long a request may wait in a standing queue."""
+"""In a queue that has lasted too long to be a burst, a request that has waited this long may be
+rejected with ``busy``."""
 REJECTIONS: Final = 1_000
 """The maximum number of requests that the queues reject in a second of CPU time. So many rejections
 take a tenth of that second."""
@@ -50,7 +52,8 @@ ITERATION_S: Final = 0.02
 """The maximum time that one loop iteration counts towards QUEUE_TIMEOUT_S. A longer iteration means
 that the worker was stopped or delayed, and not that the application sends too much."""
 HEAVY: Final = 0.1
-"""The fraction of time that one kind of heavy work of an application may take."""
+"""The fraction of time that an application may spend on one kind of heavy work, while the CPU is
+saturated and other applications are active. The only such work is the check of an import file."""
 BURST_S: Final = 0.5
 """The seconds of heavy work that an application can save up as credit. No single job is charged
 more than this, and no pause between large requests is longer."""
@@ -61,8 +64,9 @@ STEPS_S: Final = 0.005
 """When an application's large requests have used this many seconds of a loop iteration, the others
 wait for a later iteration."""
 LONG_STEP_S: Final = 0.05
-"""After a longer step of a large request, the loop is always left to others for as long. Otherwise
-a series of such steps would keep health checks waiting."""
+"""If an application's large requests have held the event loop for longer than this, they pause for
+as long as they have held it (up to BURST_S), even if no other application is active. Otherwise a
+series of them would keep health checks waiting."""
 _ACCOUNTS: Final = 10_000
 ANONYMOUS: Final = ""
 """All requests without a key count as this application, so their queue delays no other request."""
@@ -113,15 +117,17 @@ class _Queue:
     """The requests of one application on a saturated worker."""
 
     created_at: float
-    """When the queue was created, in the scheduler's queue time."""
+    """When the queue was created, in *queue time*: the scheduler's clock that runs only while there
+    are queues. The queue's age distinguishes an overload from a burst."""
     begun: int = 0
     """The number of requests that have begun in this loop iteration."""
     waiting: _Turns = Factory(_Turns)
     """The waiting requests, each with its deadline in the scheduler's queue time."""
     in_transaction: _Turns = Factory(_Turns)
     in_transaction_first: bool = True
-    """Whether the next turn goes to ``in_transaction``. The two alternate, so that a flood of
-    steps, real or pretended, leaves room for other requests."""
+    """Whether the next turn goes to ``in_transaction``, the requests that seem to continue a
+    transaction, and not to ``waiting``. The two alternate, so that a flood of such requests, which
+    a client can fake, leaves room for the others."""
     rejections: float = 0.0
     """The number of requests that this queue may reject now. A fraction carries over to the next
     iteration."""
@@ -154,7 +160,8 @@ class _Queue:
 
 @define
 class _Steps:
-    """The large requests of one application."""
+    """Schedules one application's large requests, whose bodies exceed :data:`SMALL`. They run in
+    *steps*: the pieces of work between two calls of :meth:`Scheduler.yield_if_large`."""
 
     began: float
     """When the first of them resumed in this loop iteration."""
@@ -300,7 +307,9 @@ class Scheduler:
 
     @asynccontextmanager
     async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
-        """Wait until this call may do heavy work. Raises :class:`ApiError` (``busy``)."""
+        """Enclose heavy work, such as the check of an import file. If the CPU is saturated and
+        other applications are active, entering waits for this application's turn (:data:`HEAVY`).
+        Raises :class:`ApiError` (``busy``) if the call's deadline comes first."""
         if self._alone(call.app) or not self._cpu_short():
             yield
             return

@@ -18,7 +18,9 @@ A database may hibernate only when no query is in flight (P30). So:
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
   when the node that would close it is dead.
 
-The class is synchronous, so no query can enter between a check and the action that follows it.
+An *incarnation* is the unique id of a database, which a later database of the same name does not
+share. The class is synchronous, so no query can enter between a check and the action that follows
+it.
 """
 
 from __future__ import annotations
@@ -137,8 +139,9 @@ class Gates:
         return self.clock() < self.ready_until
 
     def update(self, gate: Gate) -> bool:
-        """Apply the node's message about a gate, and acknowledge it. Returns True when the gate is
-        now open."""
+        """Apply the node's message about a gate, acknowledge it, and return whether it says that
+        the gate is open. A message that is older than the known state is ignored, and the result is
+        False."""
         known = self._gates.get(gate.incarnation)
         if known is not None and gate.generation < known.generation:
             return False

@@ -19,6 +19,10 @@ Sessions read the replica's files directly, so these must have every acknowledge
 - rqlited may be paused. Every request to it passes :meth:`Replica._send`, which has the node keep
   it running. The worker does not wait for the process to resume, because the request can wait in
   the socket.
+
+Writes are committed in *batches*, each of which is one entry of the Raft log. The database stores
+its *batch count*, and a *fencing token*: a number that each new writer raises, so that the batches
+of earlier writers have no effect (:mod:`runtime.gateway.database.write_lock`).
 """
 
 from __future__ import annotations
@@ -354,9 +358,9 @@ class Replica:
         return 0
 
     async def verify(self, permit: Permit, deadline: float) -> None:
-        """Check that the database file has not missed any entry of its Raft log, up to that of the
-        request which has just succeeded on this replica
-        (``specs/design/writes.md#the-log-decides``). Raises :class:`Retry` otherwise."""
+        """Raise :class:`Retry` unless the database file has every entry of its Raft log, up to the
+        request that has just succeeded on this replica. The file can lack one, because rqlited goes
+        on after it has failed to apply an entry (``specs/design/writes.md#the-log-decides``)."""
         comparison = self._log_check.compare_quickly() or await self._compare()
         # If the file lacks only the log's last entry, that entry came after the request.
         if comparison.lacks is not None and not comparison.only_last:

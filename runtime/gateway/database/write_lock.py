@@ -117,8 +117,8 @@ class _Unwanted(Exception):
 
 
 class Fenced(Retry):
-    """Another writer has taken over the database, so this writer's batch had no effect. The request
-    may be retried."""
+    """This writer does not have the database's current fencing token, usually because another
+    writer has taken over. The request has had no effect, and may be retried."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -209,7 +209,8 @@ class Writer:
 
     async def acquire(self, deadline: float) -> None:
         """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
-        ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
+        ``deadline``, in loop time. Raises :class:`Retry`, so that another member is tried, while
+        the lock's holder has been unable for :data:`DIVERT_AFTER_S` to learn a batch's outcome."""
         if self._diverts:
             raise not_leading()
         waiting = asyncio.timeout(seconds_until(deadline))

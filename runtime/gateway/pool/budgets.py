@@ -51,8 +51,8 @@ _BESIDE_ONE: Final = 1 / 16
 """A database's memory budget is enforced only if all its sandboxes except the largest together use
 more than this fraction of it. So a single large statement can run up to its own limit."""
 _REPORTED_S: Final = 1.0
-"""When a statement has to wait for its turn on the CPU, its database is reported as having reached
-its share, but only if the statement began more than this many seconds ago."""
+"""When a statement that began more than this many seconds ago has to wait for its turn on the CPU,
+the metrics count that its database has reached its share of CPU time."""
 MEASURED_S: Final = 0.002
 """The memory and temporary files of a session are measured after its first step, and then whenever
 it has used this much more CPU time. Measuring after every step would cost as much as a short

@@ -3,6 +3,9 @@
 A fork and a first query cost several milliseconds. So a few spare processes are forked in advance,
 and a process is kept for a while after its work. The fork server is started again whenever it has
 exited.
+
+A *source* is the name of the set of files from which a process reads its database
+(:class:`runtime.gateway.pool.sandboxes.Source`). A process is reused only for the same source.
 """
 
 from __future__ import annotations

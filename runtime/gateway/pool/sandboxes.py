@@ -88,7 +88,8 @@ def restarted() -> Retry:
 
 
 class Crashed(Exception):
-    """The sandbox has ended, or was killed because it took too long (``late``)."""
+    """A sandbox has given no usable reply: it has ended, has sent invalid data, or has missed its
+    deadline. ``late`` is True in the last case."""
 
     def __init__(self, *, late: bool) -> None:
         self.late = late
@@ -282,8 +283,8 @@ class Sandboxes:
             raise crashed.problem(call) from None
 
     def reads_long(self, file: str) -> bool:
-        """Return whether a long statement outside a session is running on the database with the
-        path ``file``."""
+        """Return whether a statement outside a session has been running for more than
+        :data:`runtime.gateway.pool.budgets.LONG_S` on the database with the path ``file``."""
         long = self._budgets.long()
         return any(
             file in sandbox.source.paths and sandbox.account in long for sandbox in self._running

@@ -19,9 +19,9 @@ from runtime.common.requests.problems import ApiError
 from runtime.gateway.pool.storage import Storage
 
 _DELETE_PART: Final = 16
-"""The divisor of ``keep_free`` (twice the disk reserve) that gives an eighth of the reserve. A
-delete may use the reserve if it changes at most that many bytes, and leaves at least that many free
-(:mod:`runtime.common.machine.reserve`)."""
+"""A delete may use the disk reserve, which other writes must leave free, if it changes at most an
+eighth of the reserve and leaves an eighth free (:mod:`runtime.common.machine.reserve`). Dividing
+``keep_free``, which is twice the reserve, by this number gives that eighth."""
 _GROWTH_PART: Final = 4
 """The divisor of ``keep_free`` that gives half of the disk reserve. A delete that makes its
 database grow has to leave that much free. Otherwise one tenant's triggers could fill the room that

@@ -46,9 +46,10 @@ class Storage:
         return app in self.full.applications
 
     def check_new(self, call: Call) -> None:
-        """Explain why a call that should have created its database found none: raise
-        :class:`ApiError` (``quota-reached``) if the application's storage quota or its limit on the
-        number of databases is the cause."""
+        """Explain why a call that should have created its database found none. Raises
+        :class:`ApiError` (``quota-reached``) if the application is at its storage quota, or if the
+        caller may write and the application has a limit on its number of databases. That limit is
+        assumed to be the cause: the databases are not counted here."""
         self.check_quota(call.app)
         if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
             detail = (

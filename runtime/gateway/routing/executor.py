@@ -135,7 +135,9 @@ class Executor:
         return await self.router.run(call, request, place, _read)
 
     async def _read_sealed(self, call: Call, request: Request) -> Outcome | None:
-        """Read from a sealed replica. Return None if the database is awake or has to wake."""
+        """Read a hibernating database from this node's sealed replica, without waking it. Return
+        None if the read cannot be served in that way, for example because the database is awake,
+        other nodes have its replicas, or it has to be migrated first."""
         if not self.config.cold_reads or request.wake is True:
             return None
         run = partial(self.sandboxes.read, call, request)
@@ -150,7 +152,8 @@ class Executor:
     async def _read_history(self, call: Call, request: Request) -> Outcome | None:
         """Read a hibernating database from its history, because it has no sealed replica, as after
         a fork or a repair. Return None if the call has to be routed as usual. If it is then
-        forwarded to a member, that member tries its own history."""
+        forwarded to a member, that member tries its own history. If the read fails and the request
+        forbids a wake, raise :class:`ApiError` (``hibernating``)."""
         reader = self.sealed_reader
         app = call.caller.app
         name = request.database

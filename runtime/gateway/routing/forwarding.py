@@ -41,14 +41,15 @@ acknowledges however busy its gateway is, and the local kernel measures the time
 worker is. It checks the timeout only when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on
 a slow network."""
 NO_REPLICA: Final = "?"
-"""A placeholder for the incarnation in calls that are forwarded by a node without an awake replica.
-Such a node does not see the database's elections, so it abandons these calls when their receiver
-becomes degraded."""
+"""Takes the place of the database's incarnation (its id) when a node without an awake replica
+forwards a call that can be repeated. Such a node does not see the database's elections. So it stops
+waiting for the call when the receiver becomes degraded, instead of when the leader changes."""
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """The error types with which a member's gateway rejects a call that may safely be sent to another
 member."""
 _MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout", "busy")
-"""The error types that do not show a fault of the member, so that it is not avoided after them."""
+"""The error types that do not show a fault of the member. After any other error with a 5xx status,
+its gateway is tried last for :data:`AVOID_S`."""
 
 
 class Forwarding:

@@ -4,6 +4,10 @@ However many queries wait for a database, the worker sends the node only one req
 of query. For example, the queries that may create the database are one kind. Waits are bounded in
 number and time. Each ends with a permit, with the gateways of other nodes, or with an error. A
 forwarded query never gets gateways, so only a member with a replica can relay it.
+
+A *permit* lets one query through the *gate* of the local replica, which the node opens when the
+database is awake. A node keeps only a limited number of databases awake, so a wake may have to wait
+for a free *slot*.
 """
 
 from __future__ import annotations
@@ -67,7 +71,8 @@ class _Queue:
     """The id of the request that was sent to the node on behalf of all waiting queries, or None if
     no request is outstanding."""
     extended: float = 0.0
-    """The loop time to which the queries' wait was extended, because the wake has made progress."""
+    """The loop time until which the queries may keep waiting, because the wake has made progress.
+    No query waits beyond its own deadline."""
     shortage: ApiError | None = None
     """If the node is delaying the wake because it lacks CPU time or a free slot, the error that the
     queries get when they time out. Otherwise None."""

@@ -16,6 +16,9 @@
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
   starts an election if it is dead.
 - Every call ends by its deadline (R37), which only the progress of a large change extends.
+
+A database's *writer* runs all its writes, and lives in one worker of the leader's node. A *permit*
+lets one call through the *gate* of the local replica, which is open while the database is awake.
 """
 
 from __future__ import annotations
@@ -224,9 +227,9 @@ class Router:
                 self._forwarding.avoid(server.hop)
 
     def avoid(self, degraded: frozenset[str]) -> None:
-        """Take the new set of ``degraded`` nodes, and forget the cached routes and leaders that may
-        lead to them. A degraded node may never learn that its replicas no longer lead, and a node
-        without a replica does not see the election either."""
+        """Take the new set of ``degraded`` nodes. If it has changed, forget all cached routes, and
+        the cached leaders on these nodes. Nothing else may correct them: a degraded node may never
+        learn that it no longer leads, and a node without a replica sees no election."""
         if degraded != self._degraded:
             self._forwarding.abandon_at(degraded - self._degraded)
             self._degraded = degraded

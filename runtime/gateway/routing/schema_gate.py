@@ -66,7 +66,8 @@ class KnownSets:
         self.of_app: dict[str, tuple[MigrationSet, ...]] = {}
         self.loaded = asyncio.Event()
         self.failed: set[tuple[str, str]] = set()
-        """The application and name of databases whose migration has just failed."""
+        """The application and name of each database whose migration has failed within the last
+        :data:`RETRY_S`. Its calls run with the schema that it has, and start no migration."""
 
     def learn(self, frame: MigrationSets) -> None:
         self.failed = {key for key in self.failed if key[0] != frame.app}

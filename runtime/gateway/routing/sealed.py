@@ -1,5 +1,8 @@
 """Reads hibernating databases from their sealed replicas, without waking them.
 
+A *seal* certifies that the replicas of a hibernating database are identical. The node *opens* a
+sealed replica to let this worker read its file, and *closes* it to withdraw that permission.
+
 A read requires that the other members confirm, after it arrived, that the database still
 hibernates (P35). Only the file that the seal names is read (P34).
 
@@ -56,8 +59,8 @@ FREQUENT_READS: Final = 100
 FREQUENT_WITHIN_S: Final = 60.0
 """After ``FREQUENT_READS`` reads of a hibernating database within this time, the worker suggests to
 the node that it wake the database. A wake and the next hibernation take about as much CPU time as
-these reads. If a single read woke its database, a node with more free slots would only wake more
-tenants that have already left."""
+these reads. Waking after a single read would waste that time on databases whose clients send
+nothing more."""
 
 _Name = tuple[str, str]
 
@@ -185,7 +188,8 @@ class SealedReader:
             wake_later: Count the read, so that the node can wake a database that is read often.
 
         Returns:
-            The reply, or None if the database has to wake.
+            The reply, or None if no sealed replica on this node can serve the read. The database
+            may be awake, have its replicas on other nodes, or need a wake.
 
         Raises:
             ApiError: ``busy``, ``query-timeout``, or what ``run`` raises.

@@ -512,7 +512,8 @@ class Sessions:
     async def _resolve(self, call: Call, token: Token, lost: Request) -> Outcome:
         """Return the outcome that is stored under the key of a step whose session is lost. If there
         is none, the step has not committed, and a failure is stored under its key so that it never
-        can."""
+        can. Raises :class:`ApiError` if the outcome cannot be determined, for example because the
+        session is so old that the key may have expired."""
         if clock.now() - token.began > self._config.idempotency_ttl_s / 2:
             raise ApiError(
                 GONE, "the transaction's outcome is no longer stored: check the data", call.writes
@@ -536,9 +537,9 @@ class Sessions:
             raise evolve(problem, may_have_committed=doubt) from None
 
     async def _fence(self, call: Call, lost: Request, local: Local, permit: Permit) -> Outcome:
-        """Submit ``lost`` to the database's writer, which returns the outcome that is stored under
-        the step's key, or stores a failure there. If the session is idle in this worker, it is
-        ended first."""
+        """Settle a step whose session is lost. ``lost`` is an empty request with the step's
+        idempotency key. The database's writer returns the outcome that is stored under that key, or
+        stores a failure there. If the session is idle in this worker, it is ended first."""
         assert lost.step is not None
         token = Token.of(lost.database, lost.step.session)
         if not token.is_of(permit.incarnation):

@@ -52,7 +52,8 @@ def replicas(record: Record, peers: Container[str], apart: Container[str]) -> tu
 
 def forgotten(state: NodeState) -> set[str]:
     """Return the quarantined databases that list this node as a member, but of which it has no
-    replica. They never wake, so the replica is never restored."""
+    replica. A quarantined database has lost its name to another and never wakes, so the replica is
+    never restored."""
     return {
         incarnation
         for group in state.catalog.groups("quarantined")

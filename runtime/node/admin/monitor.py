@@ -74,8 +74,9 @@ class ReplicaReport(msgspec.Struct):
     lacking: bool = False
     """Whether the member has no replica, or an incomplete one."""
     forgotten: bool = False
-    """Whether the member has lost its store, and with it the epochs that it had promised for this
-    database. It may not vote until it has learned them from the other members (P62)."""
+    """Whether the member has lost its node's metadata, and with it the Paxos ballots (epochs) that
+    it had promised for changes of this database's record. It may not vote on such changes until it
+    has learned them from the other members (P62)."""
     leader: bool = False
     error: str = ""
     size: int = 0
@@ -295,8 +296,8 @@ class Monitor(Service):
 
     async def replicas(self, record: Record) -> dict[str, Any]:
         """Query the members of a database, and return each one's report on its replica, with the
-        database's phase and the Raft index of its seal. A member that does not respond has an empty
-        report."""
+        database's phase and the Raft index at which it hibernated with identical replicas (its
+        seal), if any. A member that does not respond has an empty report."""
         responses = await self._replica.send(
             self._node.live().intersection(record.peers), record.incarnation
         )

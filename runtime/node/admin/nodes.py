@@ -96,8 +96,9 @@ class Nodes(Service):
 
     @handles(operations.FINALIZE_UPGRADE)
     async def finalize_upgrade(self, _arguments: Arguments) -> Changed:
-        """Finalize an upgrade. The engine answers as soon as this node has prepared the version, so
-        this method then waits for the other nodes."""
+        """Make the cluster use the protocol version of its new release, which rules out a rollback.
+        The engine answers as soon as this node has committed itself to that version, so this method
+        then waits until all nodes use it. Raises :class:`Rejected` if that takes too long."""
         state = self._node.state
         detail = await self._node.command(lambda number: FinalizeUpgrade(0, number))
         with trio.move_on_after(_FINALIZE_S):

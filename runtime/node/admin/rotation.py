@@ -9,6 +9,11 @@ keyring, on every node, so a rotation needs no coordinator and outlives any rest
 - Each rqlited that has started with an older secret is restarted, with all members of its database.
   Their gates hold new queries back before that, so no query is cut off.
 
+The *keyring* holds the cluster's secrets. A peer is *entitled* to the current secret if it is not
+retired, and either has that secret or was listed by the rotation that made it. The *holders* are
+the nodes that are known to have it. The *coordinator* among some nodes is the live one with the
+lowest peer id.
+
 See ``specs/design/security.md#rotating-the-secret``.
 """
 
@@ -92,7 +97,8 @@ class _Report(msgspec.Struct):
     """The id of the sender's current secret, to which ``holders`` and ``trusted`` refer."""
     holders: frozenset[str] = frozenset()
     trusted: frozenset[str] = frozenset()
-    """The nodes that received the secret while no retired machine had it."""
+    """The nodes that received the secret while no retired machine had it. They cannot be such a
+    machine under a new peer id, so the next rotation includes them without ``--trust``."""
     known: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
     stale: frozenset[str] = frozenset()

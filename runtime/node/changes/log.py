@@ -8,6 +8,12 @@ replica's batch count has passed that number.
 
 Numbers have no gaps either. So a cursor is the next number, and a write that history no longer has
 cannot be skipped unnoticed. The position in a cursor only says where to begin reading.
+
+A *batch* is one Raft log entry with the writes of several client requests. Its *writer* is the
+gateway worker that sent it. A writer that takes over a database gets a higher *fencing token*, and
+later batches with an older token have no effect: they are *fenced*. A database has one Raft group
+after another, its *generations*: a restore, for example, begins a new one. A *position* is a
+generation and a Raft index in it. *History* is the archived part of the log.
 """
 
 from __future__ import annotations
@@ -176,7 +182,7 @@ class Logs:
     async def _read(
         self, cursor: Cursor, generation: int, count: int, read_writes: _Reader, size: int
     ) -> Page:
-        """Return the page of batches after ``cursor``. ``read`` fetches the writes, from the
+        """Return the page of batches after ``cursor``. ``read_writes`` fetches the writes, from the
         history or from the replica's Raft log. ``count`` is the number of batches that the database
         was seen to have in ``generation``."""
         position = Position(cursor.generation, cursor.index)

@@ -149,7 +149,8 @@ class FleetQuery(Service):
 
 def _matching(state: NodeState, app: str, match: str) -> list[Record]:
     """Return the records of the application's databases whose names match the pattern, sorted by
-    name. If several records have one name, one that is not quarantined is preferred."""
+    name. If several records have one name, one that has not lost that name to another (is not
+    quarantined) is preferred."""
     records, _ = views.page(state, f"{app}/{re.split(r'[*?[]', match)[0]}", "", limits.BOUNDLESS)
     by_name: dict[str, Record] = {}
     for record in records:

@@ -5,6 +5,13 @@ The engine requests archiving whenever a database hibernates. An awake database 
 and after each Raft snapshot, which is the only thing that truncates a log (H2), and in each sweep
 of the retention. So archiving adds no work to a write itself. It runs in threads, because hashing,
 compression and disk access release the interpreter's lock.
+
+A database has one Raft group after another, its *generations*: a restore, for example, begins a new
+one. A *position* is a generation and a Raft index in it. A database's *history* is its archived
+Raft log, in immutable files called *segments*. A *checkpoint* is a segment with the database's
+pages at one position. A *link* is an empty segment that records the start of a generation. An
+*idle* segment is an empty one that stands for log entries without a write. A replica is *set aside*
+when its files are moved away, to be deleted later.
 """
 
 from __future__ import annotations
@@ -339,8 +346,8 @@ class Archiver:
 
     async def applied(self, files: ReplicaFiles) -> int:
         """Return the highest Raft index that this member knows to be committed (H1). If rqlited
-        does not respond, the index that it last reported is used, because a reader may already have
-        been given that position."""
+        does not respond, the index that it last reported is used. The snapshot's index alone could
+        be lower, and a reader that was given the higher one would see the database go backwards."""
         if (run := self._run_of(files.incarnation)) is None:
             return snapshot_index(files)
         if run.ready:

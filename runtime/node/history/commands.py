@@ -1,6 +1,10 @@
 """Decodes the commands in rqlited's Raft log, which are Protocol Buffers (``command.proto``).
 
 Malformed bytes raise ValueError.
+
+A *batch* is one Raft log entry with the writes of several client requests. Its *writer* is the
+gateway worker that sent it. A writer that takes over a database gets a higher *fencing token*, and
+later batches with an older token have no effect: they are *fenced*.
 """
 
 from __future__ import annotations

@@ -7,6 +7,12 @@ segment with all its writes, and one checkpoint. Every position can still be res
 Like :mod:`runtime.node.history.timeline`, this module is pure, and serves both a directory and a
 bucket.
 
+A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
+is a Raft index in one of the database's successive Raft groups, its *generations*. A *checkpoint*
+is a segment with the database's pages at one position. A *full* one has all pages, and any other
+only those that differ from its parent. A *bookmark* is a position that a user has named, and that
+must stay restorable.
+
 See ``specs/design/history.md#compaction-and-retention``.
 """
 
@@ -262,8 +268,9 @@ def stale_head(timeline: Timeline, cutoff: int) -> Position | None:
 
 
 def is_stale(plan: Plan, history: str, cutoff: int) -> bool:
-    """Return whether a plan of this history needs segments from before ``cutoff`` (Unix
-    nanoseconds), which a new checkpoint would let expire."""
+    """Return whether this plan for rebuilding a database needs segments from before ``cutoff``
+    (Unix nanoseconds), which a new checkpoint would let expire. Segments that a fork has inherited
+    count too. ``history`` names the database's own history, which tells the two kinds apart."""
     needed = [segment for segment in plan.segments if not segment.empty]
     if [segment.kind for segment in needed] in ([], ["checkpoint"]):
         return False

@@ -9,6 +9,11 @@ the later writes, and the replica the earlier ones. Only an operator can choose 
 A later checkpoint is a copy of the wrong snapshot, and would agree with it. So the comparison
 follows the writes from the oldest state that history has.
 
+A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
+is a Raft index in one of the database's successive Raft groups, its *generations*. A *checkpoint*
+is a segment with the database's pages at one position. A *link* is an empty segment that records
+the start of a generation.
+
 See ``specs/design/rqlite.md#power-cuts``.
 """
 

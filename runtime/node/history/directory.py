@@ -6,6 +6,16 @@ looks at one directory, and to erase a history is to delete it.
 
 The caller runs one of ``archive``, ``checkpoint``, ``keep_tail`` and ``prune`` at a time. Readers
 take no lock, so a compaction may replace a file between their listing and their read.
+
+A database has one Raft group after another, its *generations*: a restore, for example, begins a new
+one. A *position* is a generation and a Raft index in it. A generation starts with the contents of
+its *origin*, a position in this or another history. A database's *history* is its archived Raft
+log, in immutable files called *segments*. A *checkpoint* is a segment with the database's pages at
+one position. Its *chain* is a full checkpoint and the incremental ones that lead from there to it.
+A *link* is an empty segment that records the start of a generation. A *pin* is like a link, but for
+a generation that is only proposed. An *idle* segment is an empty one that stands for log entries
+without a write. A *tail* has the last writes of a stopped log, which count as committed only once a
+link names their end. A *plan* lists the segments that rebuild one position.
 """
 
 from __future__ import annotations
@@ -40,8 +50,9 @@ T = TypeVar("T")
 CHAIN: Final = 32
 """The maximum number of incremental checkpoints that are stacked on one full checkpoint."""
 _FEW_WRITES: Final = 1 / 8
-"""No new checkpoint is needed while the writes since the last one take at most this fraction of the
-bytes of that checkpoint's chain, and the database's size has changed by at most this fraction."""
+"""A new checkpoint is due once the writes since the last one exceed this fraction of the bytes of
+that checkpoint's chain, or the database's size has changed by more than this fraction.
+:meth:`History.suffices` has further reasons for one."""
 _ENTRY_BYTES: Final = 16 << 10
 """Replaying one log entry takes about as long as checkpointing this many bytes of a database."""
 _SMALL_FILE: Final = 1 << 20

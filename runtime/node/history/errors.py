@@ -1,11 +1,15 @@
 """The errors of reading or changing a database's history. Each message is one line, and is shown to
-the user."""
+the user.
+
+A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
+is a point in that log.
+"""
 
 from __future__ import annotations
 
 
 class HistoryError(Exception):
-    """The base of all errors of history. Nothing was changed."""
+    """The base of all errors in reading, writing or backing up a history."""
 
 
 class Gap(HistoryError):
@@ -22,7 +26,8 @@ class NotCreated(Gap):
 
 
 class NotYet(Gap):
-    """The database has not reached the position or time."""
+    """The position or time is after the end of the history: it is in the future, or after the last
+    entry of a generation that has ended."""
 
 
 class Damaged(HistoryError):
@@ -39,8 +44,8 @@ class ReplayFailed(HistoryError):
 
 
 class Unavailable(HistoryError):
-    """Too few of the nodes or buckets that have the history have responded. A later attempt may
-    succeed."""
+    """The history cannot be used now, but a later attempt may succeed. For example, too few of the
+    nodes or buckets that have it have responded, or the local replica is behind its leader."""
 
 
 class Unsettled(Unavailable):

@@ -4,6 +4,8 @@ The engine counts ``history.evict_after`` on a clock that ends with its process.
 the engine's times to one file now and then, by the cluster's time, and reports them after a start.
 The file is only a hint: without it, evictions come later.
 
+To *evict* an unused database is to delete its local files once the backup bucket has them.
+
 See ``specs/design/backup.md#eviction``.
 """
 

@@ -7,7 +7,11 @@ early. So dropping all databases at once can be undone, and neither later writes
 applications evict anything.
 
 While the disk is short, a replica that has moved to another node goes at once. Otherwise no move
-would make room, and an unhealthy node would give up every replica instead of a few."""
+would make room, and an unhealthy node would give up every replica instead of a few.
+
+A *history* is a database's archived Raft log. A replica is *set aside* when its files are moved
+away, to be deleted later. A *leftover* is such a replica, or the history of a dropped database.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ Later writes displace both kinds of copies, but an idle database would keep them
 - The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
   member has the writer delete it. That wakes the database once.
 
+A database's *history* is its archived Raft log. A hibernating database is *sealed* if its replicas
+have stopped cleanly with identical contents. Their files can then be read without a wake.
+
 See ``specs/design/history.md#compaction-and-retention``.
 """
 
@@ -58,8 +61,9 @@ bytes and this fraction of the database file. So a database with a few writes in
 pays for a rewrite."""
 _EXPIRY_S: Final = 60.0
 _KEYS_READ: Final = 1000
-"""The maximum number of idempotency keys that one check reads. If it finds no rows in their stored
-results, it assumes that the last key has some."""
+"""The maximum number of idempotency keys that one check reads. If it reads that many without
+finding rows in their stored results, it assumes that the last one has some, because the unread keys
+might."""
 _OUTCOME_BYTES: Final = 4096
 """The stored result of an idempotency key is not read if it has more than this many bytes. It is
 assumed to contain rows."""

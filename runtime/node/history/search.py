@@ -1,5 +1,13 @@
 """Finds writes in a history: by their statements and the rows that they changed, by their time, or
-by their position."""
+by their position.
+
+A database has one Raft group after another, its *generations*: a restore, for example, begins a new
+one. A *position* is a generation and a Raft index in it. A database's *history* is its archived
+Raft log, in immutable files called *segments*. A *checkpoint* is a segment with the database's
+pages at one position. A *link* is an empty segment that records the start of a generation. A *step*
+is a segment with the range of Raft indexes to read from it. A *batch* is one log entry with the
+writes of several requests.
+"""
 
 from __future__ import annotations
 

@@ -27,8 +27,8 @@ documentation (RFC 5737, RFC 3849), and connecting a datagram socket to one send
 
 
 class CannotListen(Exception):
-    """A listen address cannot be used. The message is one line with the cause and what to do
-    (R61)."""
+    """A listen address, or the host that this node is to advertise, cannot be used. The message is
+    one line with the cause and what to do (R61)."""
 
 
 class PeerAddress(NamedTuple):

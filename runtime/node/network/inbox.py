@@ -24,8 +24,8 @@ log = structlog.stdlib.get_logger("transport")
 @define
 class _Offence:
     """One peer's violations of its rate limit. ``refused`` counts its rejected messages since the
-    time ``since``. ``until`` is when its ban ends, and each new ban lasts twice ``term``
-    seconds."""
+    time ``since``. ``until`` is when its ban ends, and ``term`` is the length of its last ban in
+    seconds, which each new ban doubles, up to a limit."""
 
     refused: int
     since: float

@@ -51,8 +51,8 @@ class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
     members: tuple[str, ...] = ()
     """The peers that may fetch this secret."""
     retired: tuple[str, ...] = ()
-    """The peers that were retired before this secret was made. Any other retired peer may have
-    it."""
+    """The peers that were retired before this secret was made. A peer that was retired later might
+    know it, which calls for another rotation."""
 
     @property
     def id(self) -> str:

@@ -26,7 +26,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class PeerUnreachable(Exception):
-    """No response arrived in time. The request may have been executed."""
+    """No valid response arrived: the time ran out, the connection failed, or the response was
+    malformed. The request may have been executed."""
 
 
 class PeerRejected(Exception):

@@ -2,7 +2,8 @@
 
 The directory has one snapshot, with an SQLite file and the list of voters, and a log of one no-op.
 To rqlited it looks like the directory of a member that has hibernated, so its first start is an
-ordinary restart, and any majority can serve.
+ordinary restart, and any majority can serve. A *marker file*, which is written last, says to which
+Raft node id the directory belongs.
 
 These facts about rqlited 8.26 shape it:
 

@@ -1,4 +1,4 @@
-"""Computes the digest by which members compare their replicas before a seal (P34).
+"""Computes the digest by which members compare their replicas before they hibernate (P34).
 
 The *head*, a value in the table ``state``, identifies the contents of all of the tenant's pages,
 and is NULL on a replica that has missed a batch. So the digest needs only that table, and the
@@ -31,8 +31,9 @@ class Unreadable(Exception):
 
 
 def digest(files: ReplicaFiles) -> bytes:
-    """Return the digest of a running replica. A damaged one gets a random digest, so that the
-    others outvote it. Raises :class:`Unreadable` and OSError."""
+    """Return the digest of a running replica. A damaged one gets a random digest, which equals no
+    other member's, and its snapshot is marked for verification. Raises :class:`Unreadable` and
+    OSError."""
     try:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
             return _digest(file, with_pages=file.page_count <= COMPARED_PAGES)

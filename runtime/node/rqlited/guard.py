@@ -70,8 +70,8 @@ class FileGuard:
         checkpoint lock is released for a snapshot, when the file may change."""
         self._resets: int | None = None
         """The WAL's count of resets (:attr:`wal.Index.resets`) when the checkpoint lock was last
-        released for a snapshot. It is None if the lock had not been taken back after a failed
-        snapshot."""
+        released for a snapshot. More than one reset since then suggests another program's
+        checkpoint. It is None before the first snapshot, or if a failed one left the lock free."""
         self._was_closed = False
         """Whether a process has closed the WAL index since the last :meth:`was_opened`."""
 

@@ -69,8 +69,8 @@ from runtime.node.rqlited.tls import server_name
 
 _POLL: Final = 0.1
 """The minimum pause in seconds between the strong reads that test whether a starting rqlited is
-ready, until it has logged a leader. With 20 ms, three members waking on a loaded machine took 1.4
-times the baseline instead of 1.2."""
+ready, until it has logged a leader. More frequent reads slow the start down: with 20 ms, three
+members on a loaded machine took a sixth longer to wake."""
 _POLL_AFTER_LINE: Final = 0.002
 """The minimum pause in seconds between those strong reads once rqlited has logged a leader. It is
 short because the leader's first entry is about to be committed."""
@@ -108,8 +108,8 @@ thread polls every 20 µs. With the default slack of 50 µs that takes a quarter
 of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
 _SNAPSHOT_AT_START: Final = 4
-"""If the WAL has this many times ``long_log`` bytes after a start has replayed the log, a snapshot
-is taken before the process is reported as ready."""
+"""A snapshot is normally due when the WAL has ``long_log`` bytes. If the WAL is this many times as
+large once a start has replayed the log, one is taken before the process is reported as ready."""
 
 Spawn = Callable[[Run, "ProcessConfig", ExitStack], Awaitable[trio.abc.ReceiveStream]]
 """The type of :func:`spawn`, which creates the process of a run and returns its stderr."""
@@ -180,8 +180,9 @@ async def write_directory(
 
 
 def _last_change(run: Run, config: ProcessConfig) -> int:
-    """Return the latest modification time of anything in the replica's directory, its history or
-    the files that are built for it in advance, in Unix nanoseconds. Raises OSError."""
+    """Return the latest modification time, in Unix nanoseconds, of anything in the replica's
+    directory, its archive of past writes, or the files that are built for it in advance. A change
+    of this time shows that a long preparation is making progress. Raises OSError."""
     history = config.directories.histories / run.spec.incarnation
     directories = run.files.path, history, config.directories.prebuilt(run.spec.incarnation)
     files = (path for directory in directories for path in directory.rglob("*"))

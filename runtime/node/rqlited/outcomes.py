@@ -17,7 +17,7 @@ from protocol.inputs import Cause
 
 class OriginMissing(Exception):
     """Raised if the contents from which a replica or its snapshot is to be built cannot be obtained
-    from history. The message is one line with the cause."""
+    from the archive of the database's past writes. The message is one line with the cause."""
 
 
 @frozen
@@ -92,7 +92,8 @@ class Exit:
     """An explanation for the operator, such as the last lines of stderr. It has at most
     :data:`DETAIL` characters."""
     wal_empty: bool
-    """Whether the process left an empty write-ahead log, which a seal requires (P34)."""
+    """Whether the process left an empty write-ahead log. Only then does the database file alone
+    have all writes, as it must if it is to be read during a hibernation (P34)."""
 
 
 def cause_of(

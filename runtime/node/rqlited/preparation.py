@@ -44,9 +44,9 @@ ever to be reached, so that only the node triggers snapshots (P36). rqlited woul
 moment, even during a read that is long enough to make it fail."""
 
 NO_GROUP: Final = 1000
-"""The value of ``-bootstrap-expect`` for a member that must wait. It never finds this many members,
-so it never founds a group. Meanwhile it votes, and follows a leader that knows it. rqlited has no
-other way to wait like that."""
+"""The value of ``-bootstrap-expect`` for a member that may have a blank log, and has to wait until
+its group's leader contacts it. It never finds this many members, so it founds no group of its own,
+but it votes and follows. rqlited has no other way to wait like that."""
 
 _INHERITED: Final = ("PATH", "HOME", "LANG")
 """rqlited gets only these variables of our environment, and so none of the node's secrets."""
@@ -79,8 +79,9 @@ starts all elections itself, and a paused leader has to stay the leader
 
 @frozen
 class Timers:
-    """Raft's timeouts in seconds, which are fixed when a process starts. Only an rqlited whose
-    elections no engine starts needs short ones. The election timeout equals the heartbeat timeout.
+    """Raft's timeouts in seconds, which are fixed when a process starts. By default they never
+    expire, because the node starts all elections itself. An rqlited that runs without a node, as in
+    a salvage, needs short ones. The election timeout equals the heartbeat timeout.
     rqlite requires election ≥ heartbeat ≥ lease ≥ 5 ms."""
 
     heartbeat: float = field(default=TEN_YEARS, validator=validators.ge(0.005))
@@ -127,11 +128,11 @@ class StartSpec:
     votes: bool = True
     """If false, the member joins as a non-voter, in order to catch up."""
     incomplete: bool = False
-    """Whether the member's first join was interrupted. Its log may then be blank although its group
-    counts on its vote."""
+    """Whether the member has yet to catch up with the others, as after an interrupted first join.
+    Its log may then be blank although its group counts on its vote, so it may restart on one."""
     accepts: bool = True
-    """If false, the relay gets no route to this process, so other members cannot connect to it
-    (P79)."""
+    """Whether other members may connect to this process. It is false after the node has moved to
+    another address, because that may be one at which Raft still expects another member (P79)."""
 
     @property
     def raft_address(self) -> str:

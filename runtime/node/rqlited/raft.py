@@ -35,8 +35,8 @@ from runtime.node.rqlited.running import Run, disconnect
 from runtime.node.rqlited.tls import server_name
 
 _RESPONSE_TIMEOUT: Final = limits.RAFT_PORT_TIMEOUT / limits.SECOND
-"""The default timeout in seconds for one member's response. Where an expiry would cause work, the
-engine passes its own timeout, which grows while the node is overloaded."""
+"""The default timeout in seconds for one member's response. For requests such as the checks of
+followers, the engine passes its own timeout instead, which grows while the node is overloaded."""
 _RAFT: Final = b"\x01"
 _CLUSTER_SERVICE: Final = b"\x02"
 """The first byte of a connection to rqlited's Raft port selects the protocol: Raft's own RPCs, or

@@ -47,8 +47,9 @@ UNUSED: Final = b"-"
 """The first byte of a report to the node, which says whether other members are using an rqlited.
 The TLS server name of its database follows."""
 _LINGER: Final = 0.2
-"""An rqlited is reported as unused after this many seconds without traffic. A running leader sends
-something to each follower at least every 0.1 s."""
+"""An rqlited is reported as unused after this many seconds without traffic, unless a client still
+waits for its response. A leader that is not paused sends something to each follower at least every
+0.1 s, so its followers stay in use."""
 _RECORD: Final = 1 << 14
 """The most bytes in a TLS record. A read of this size leaves nothing in OpenSSL's buffer, where
 epoll would not see it."""

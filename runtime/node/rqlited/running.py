@@ -2,7 +2,12 @@
 
 Snapshots run one at a time, and after a failed snapshot the next is a full copy (P36).
 :mod:`runtime.node.rqlited.guard` has to prove of each snapshot that it lacks no page. A reaped
-process is never signalled, since its pid may have been reused."""
+process is never signalled, since its pid may have been reused.
+
+A *run* is one life of the process. The replica's *history* is the node's archive of its committed
+Raft entries and snapshots, which the *archiver* writes. The *mark* ``unsynced`` is an empty file
+that exists while the snapshot may not be completely on the disk. ``witness.json`` records the last
+snapshot that was checked and synced (:mod:`runtime.node.rqlited.verification`)."""
 
 from __future__ import annotations
 
@@ -118,7 +123,8 @@ class Run:
     ready: bool = False
     quiet: bool = False
     """Whether queries to the database are blocked because it is about to hibernate. A strong read
-    now would add an entry to the log, and the database would get no seal."""
+    must be avoided then: it would add a log entry, so the members would not stop at the agreed
+    index, and their files could not be read during the hibernation."""
     progressed: float = -math.inf
     """When the start of the process was last seen to make progress, on trio's clock."""
     leader: str | None = None
@@ -151,11 +157,13 @@ class Run:
     """Whether this run has created the file ``unsynced``, which marks a snapshot that may not be on
     the disk yet. :meth:`sync_snapshot` has to remove it."""
     known_committed: int = 0
-    """The applied index that rqlited has last reported to the archiver. A reader of the history may
-    have been given that position."""
+    """The applied index that rqlited has last reported to the archiver, or 0. When rqlited does not
+    respond, the archiver uses this as a lower bound of the committed index, so that it never
+    reports a lower index to the history's readers than it has before in this run."""
     archived: int = 0
-    """The highest Raft index that the replica's history had when this run began. It is reset to 0
-    once the Raft log has reached that index."""
+    """The highest Raft index that the replica's history had when this run began. While the Raft log
+    ends before that index, it lacks committed entries, and the member must not campaign.
+    :meth:`is_behind_history` resets this to 0 once the log has reached the index."""
     sleep_index: int = 0
     """The index of the snapshot from which the process started, if its log had no later entry, as
     after a hibernation. Such a follower may become ready without a strong read. Otherwise it is
@@ -168,8 +176,9 @@ class Run:
     """How the database file differed from the Raft log, if the node has killed the process for that
     reason."""
     settles_through: int = 0
-    """The index up to which the log is replayed before the start (:func:`verification.settle`), or
-    0 for no replay."""
+    """If this is not 0, the node replays the log up to this index without rqlited before the start,
+    to learn which state it really produces (:func:`verification.settle`). It is set when the
+    database file has differed from the log again after a restart."""
     raft_bytes_at_snapshot: int = 0
     """The size in bytes that the Raft log had after the last snapshot, or when the process became
     ready if there has been none since."""
@@ -353,7 +362,8 @@ class Run:
 
     def end_touched(self, because: str) -> None:
         """Kill the process, because another program has changed its files. Its next start builds
-        new ones from the snapshot and the log."""
+        new ones from the snapshot and the log. If it could not start again (:attr:`can_restart`),
+        the change is only reported, and the process keeps running."""
         # A snapshot that is in progress may lack pages. Leave the file ``unsynced`` in place after
         # the exit, so that the next start replaces that snapshot.
         self.unsynced = False
@@ -364,8 +374,9 @@ class Run:
 
     @property
     def can_restart(self) -> bool:
-        """Whether the marker file, the Raft log and a snapshot exist, from which a start rebuilds
-        the database. If they do not, the running process may have the last copy of the data
+        """Whether the files exist from which a start rebuilds the database: the Raft log, a
+        snapshot, and the marker that names the directory's database and Raft node id. If they do
+        not, the running process may have the last copy of the data
         (:mod:`runtime.node.rqlited.monitors.deleted`)."""
         files = self.files
         return files.marker.exists() and files.raft_log.exists() and snapshot_index(files) > 0

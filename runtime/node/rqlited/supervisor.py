@@ -2,7 +2,10 @@
 
 A *run* is one start of rqlited, up to its exit. All runs are registered in one table, so a
 directory never has two processes. Each run returns exactly one :class:`Exit`, after its process is
-reaped."""
+reaped.
+
+An *incarnation* is the unique id of a database, which a later database of the same name does not
+share. A replica's *history* is the node's archive of its committed Raft entries and snapshots."""
 
 from __future__ import annotations
 
@@ -303,8 +306,9 @@ class Supervisor:
 
     async def snapshot(self, incarnation: str, timeout: float) -> Reached:  # noqa: ASYNC109 (as above)
         """Make rqlited take a snapshot, which checkpoints the WAL into the database file, and
-        return the applied index. A replica needs one before its stop in order to be sealed. If the
-        disk is critically full, a replicated database's process is killed instead."""
+        return the applied index. A replica needs one before it hibernates, so that its file can be
+        read without rqlited. On a critically full disk, a replicated database's rqlited is killed
+        instead."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Reached(ok=False, error="not running")

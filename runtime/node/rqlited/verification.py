@@ -17,7 +17,8 @@ suspect from before anybody changes it until the node has synced it. Three files
     verified → intact:  it is synced, and the witness names it
              → damaged: rqlited is killed → history supplies the same position → it starts
 
-The member keeps its Raft log and its vote, so a repair needs no leader and can lose no write.
+The *history* is the archive of the database's committed Raft entries and past snapshots. The member
+keeps its Raft log and its vote, so a repair needs no leader and can lose no write.
 
 See ``specs/design/rqlite.md#damaged-replicas``.
 """

@@ -8,6 +8,9 @@ from history. If a member cannot read a database, the database's next member tri
 A scan may outlast any request between nodes. So it is a job, which its requester polls, and which
 ends when the polls stop.
 
+A *task* says what to do with each database, and a *finding* is its result for one. A *sandbox* is a
+confined process that runs the task.
+
 See ``specs/design/migrations.md#scans``.
 """
 
@@ -130,7 +133,8 @@ class _Job(Generic[F]):
 
 
 class SandboxEnded(Exception):
-    """The sandbox has crashed, or has not responded in time."""
+    """The sandbox cannot be used any more: it has crashed, has not responded in time, or has sent a
+    malformed or oversized response."""
 
 
 @define(eq=False)
@@ -158,7 +162,8 @@ class ScanSandbox(Generic[T, F]):
     async def run(self, message: T | str, files: Sequence[int], task: T) -> F:
         """Send the sandbox one message, and return its result. If ``message`` is the task, the
         sandbox keeps it and runs it on an empty database. If it is a database's name, the sandbox
-        runs the task on the descriptors ``files``. Raises :class:`SandboxEnded`."""
+        runs the task on the descriptors ``files``. In both cases, ``task`` gives the limits for the
+        time and for the size of the result. Raises :class:`SandboxEnded`."""
         limit = self.program.result_bytes(task) + _ENVELOPE_BYTES
         return await self.request(message, files, task.seconds, self.program.finding, limit)
 

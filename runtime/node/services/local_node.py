@@ -137,9 +137,9 @@ class LocalNode:
         return sorted(records, key=lambda record: record.incarnation)
 
     def record(self, app: str, name: str, incarnation: str = "") -> Record:
-        """Return the record of the database with this name, preferring one that is not quarantined.
-        If ``incarnation`` is given, only that incarnation matches. Raises :class:`Rejected` if none
-        does."""
+        """Return the record of the database with this name, preferring one that has not lost the
+        name to another (is not quarantined). If ``incarnation`` is given, only that incarnation
+        matches. Raises :class:`Rejected` if none does."""
         records = self.records(app, name)
         if incarnation:
             records = [record for record in records if record.incarnation == incarnation]

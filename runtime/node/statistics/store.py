@@ -4,6 +4,8 @@ It is kept only in memory, so an erasure has no file to clean. A database's own 
 long as the database exists. The number of statements is limited for each database, and for the
 node. At the node's limit, the application that has the most statements loses some, so no tenant can
 evict those of an application that has fewer.
+
+A *tally* has the number of requests, their errors and their time, for one statement or database.
 """
 
 from __future__ import annotations

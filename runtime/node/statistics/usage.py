@@ -42,7 +42,8 @@ REPEATED_WAKES: Final = 60
 were of databases that had already been woken in that time. So many wakes take about a tenth of a
 core."""
 _FIRST_EPOCH: Final = 1
-"""The epoch that a database's record has until the database first hibernates."""
+"""The ballot number (epoch) in the record of a new database. A hibernation raises it, so an active
+database with this number has never hibernated."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
 
 

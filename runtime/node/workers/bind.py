@@ -22,7 +22,8 @@ _BACKLOG: Final = 2048
 
 
 class GatewayFailed(Exception):
-    """The gateway cannot start. The text is one line with the cause and what to do (R61)."""
+    """The gateway cannot start, or one of the node's other ports, such as that for Raft or for the
+    metrics, cannot be opened. The text is one line with the cause and what to do (R61)."""
 
 
 def check(address: Address, setting: str) -> None:

@@ -1,6 +1,11 @@
 """Starts the process of one worker, and makes sure that it ends.
 
 The process inherits its sockets and nothing else.
+
+The node and a worker exchange messages, called *frames*, over a socket, their *channel*. The node
+renews the worker's *lease* with a periodic frame, and a worker that gets no frame for a while
+rejects requests. A *sealed replica* is the file of a hibernating database, which workers read
+directly, and must stop reading before the database wakes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The process that writes a database as a plain SQLite file or as SQL, for an export.
 
-The inner file is not sent as it is, because its pages reserve bytes, and may have remains of
-deleted rows. Copying it makes SQLite evaluate the tenant's definitions, so this process reads only
-its files and writes in one folder.
+A replica's *outer file* stores the pages of the tenant's database, the *inner file*, as rows. The
+inner file is not sent as it is, because its pages reserve bytes, and may have remains of deleted
+rows. Copying it makes SQLite evaluate the tenant's definitions, so this process reads only its
+files and writes in one folder.
 """
 
 from __future__ import annotations

@@ -79,7 +79,8 @@ Virtual tables and their shadow tables are under ``virtual`` and ``shadow``, not
 
 def check_whole(file: Path) -> None:
     """Check by its header and its size that a file is a SQLite database whose last page is
-    complete. Raises :class:`ApiError` if it is not, and OSError."""
+    complete. Raises :class:`ApiError` if it is not, or if it is in Turso's MVCC mode, which SQLite
+    cannot read. Also raises OSError."""
     with file.open("rb") as start:
         head = start.read(HEADER)
         size = file.stat().st_size

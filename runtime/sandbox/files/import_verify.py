@@ -207,7 +207,8 @@ def _literals(database: Database, table: str, column: str) -> Iterator[str]:
 
 
 def _orphans(database: Database, table: str) -> list[str]:
-    """Return a note for each foreign key of a table that has rows without a parent."""
+    """Return a note for each parent table in which rows of ``table`` lack their parent row. If
+    SQLite cannot check the foreign keys, the only note says so."""
     try:
         orphans = database.execute(_ORPHANS, [table]).fetchall()
     except apsw.SQLError as error:

@@ -188,7 +188,8 @@ def _nested(files: _Files, name: str) -> dict[str, str]:
 
 def _check_nothing_is_left_out(files: _Files, parsed_paths: set[str]) -> None:
     """Raise :class:`FolderError` if a file that is not among ``parsed_paths`` may be a migration,
-    because it is an SQL file or its path begins with a number. Down migrations are exempt."""
+    because it is an SQL file or its path begins with a number. Down migrations, ``schema.sql``, and
+    the file types in :data:`_NO_MIGRATIONS` are exempt."""
     downs = {re.sub(r"(?<=[./])up\.sql$", "down.sql", path) for path in parsed_paths}
     downs |= {f"{path[:-4]}.down.sql" for path in parsed_paths}
     downs |= {path.replace("/migration.sql", "/down.sql") for path in parsed_paths}
@@ -233,8 +234,9 @@ def _has_statements(text: str) -> bool:
 
 
 def _check_comments(path: str, text: str) -> None:
-    """Reject a comment that some tool may take for the start of a down section. Torpor would run
-    both sections, and the down section would drop what the up section has created."""
+    """Raise :class:`FolderError` for a comment that is a directive to a migration tool, or that may
+    begin a *down* section, which undoes the migration. Torpor would run that section too, and so
+    drop what the migration has just created."""
     tokens = [*lexer.spans(text)]
     for begin, end in lexer.comments(text):
         comment = text[begin:end].strip("-/*=# \t\r\n")
@@ -330,8 +332,8 @@ def _drizzle(listing: str, texts: dict[str, str]) -> _PathsAndMigrations:
 
 def _drizzle_1(texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``drizzle-orm/migrator.js`` 1 does, from folders in the order of their
-    names, which begin with a time. A database that 0.x has migrated records no names, and its times
-    have milliseconds."""
+    names, which begin with a time. Each also gets the keys for version 0.x, which may have migrated
+    a database earlier, and records a hash and a time in place of a name."""
     entries: list[tuple[str, str, str, int]] = []
     for folder, text in texts.items():
         try:

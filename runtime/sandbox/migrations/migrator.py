@@ -5,6 +5,10 @@ are off, so that dropping a rebuilt table deletes no child rows, and are checked
 The entry that records the migration is replicated in the same change set, so a repeated request
 finds it and does nothing.
 
+A *plan* is the ordered list of migrations. Its *baseline* is the last of those that databases had
+before Torpor began to migrate them. To *rebuild* a table is to create it anew, copy its rows, and
+drop the old one.
+
 See ``specs/design/migrations.md#applying-a-migration``.
 """
 
@@ -260,7 +264,7 @@ class Migrator:
 
     def _check_columns(self, plan: Plan, applied: list[str], before: Schema) -> None:
         """Raise :class:`Failed` if the migration has dropped a column that no migration created. A
-        rebuild copies only the columns that its author knew of."""
+        migration that rebuilds a table copies only the columns that its author knew of."""
         after = self.schema(plan)
         for key in sorted(before.keys() & after.keys()):
             if lost := before[key].columns - after[key].columns:

@@ -6,6 +6,9 @@ import, a fork, a restore or an undrop. The evidence is, in this order: Torpor's
 of migration tools, and a *baseline*, which is the operator's statement of the last migration that a
 database has.
 
+A *plan* is the ordered list of the migrations that a database should have. A *squash* has replaced
+its old migrations by fewer that produce the same schema.
+
 See ``specs/design/migrations.md#which-migrations-a-database-has``.
 """
 
@@ -255,8 +258,9 @@ def _repetition_error(db: Any, plan: Plan, standing: Standing) -> str:
 
 
 def _may_predate_squash(db: Any, plan: Plan) -> bool:
-    """Return whether a tool's record of the first migration may be older than the squash. A tool's
-    table cannot tell a squash from an older migration with its name or version."""
+    """Return whether the plan has a squash, and a tool's table lists the plan's first migration.
+    That row proves nothing, because it may be for an older migration of the same name or version,
+    which the squash has replaced."""
     tables = tool_tables.find(db, plan) if plan.squash else []
     return any(table.has(plan.migrations[0]) for table in tables)
 

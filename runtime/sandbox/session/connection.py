@@ -1,7 +1,14 @@
 """A SQLite connection to a replica's files, which runs a tenant's statements one at a time.
 
 A statement behaves as in plain SQLite, except that it cannot reach anything outside its database
-(``specs/reference/sql.md``)."""
+(``specs/reference/sql.md``).
+
+The connection never changes the replica. It may write while its gateway worker holds the database's
+*write lock*, and SQLite then commits to a temporary file. The changed pages, the *change set*, go
+to the worker, which replicates them. A *head* is a random number that identifies the database's
+contents, and an *effect* lists the rows that a request has changed. The file is *pinned* while a
+transaction or a cursor reads its present state. Several clients use a connection one after another,
+and a client's *session* has the pragmas and counters that it keeps between requests."""
 
 from __future__ import annotations
 
@@ -160,8 +167,8 @@ class Connection:
         bypasses the cache. apsw would otherwise describe a statement's columns by the schema that
         it was first prepared with."""
         self._has_schema: tuple[int | None, tuple[int, str]] | None = None
-        """Caches the last successful check of :meth:`lacks`: the head that names the database's
-        state, and the number and digest of the migration that this state has."""
+        """Caches the last successful check of :meth:`lacks`: the database's head at that time, and
+        the number and digest of the migration that it was found to have."""
         self._may_have_temporary = False
         """Whether a statement has changed a schema, so that temporary objects may exist."""
         self._has_irreversible_pragma = False
@@ -418,9 +425,9 @@ class Connection:
             row_limit.check(self._row_limit, effect)
 
     def check_rebuilds(self) -> None:
-        """Raise :class:`Aborted` if the request has dropped and recreated a table while foreign
-        keys were on, and rows of other tables have lost their parent row by that. This does nothing
-        while a transaction is open."""
+        """Raise :class:`Aborted` if the request has dropped a referenced table while foreign keys
+        were on, as in a rebuild, and more rows lack their parent row than before. References to a
+        table that no longer exists do not count. This does nothing while a transaction is open."""
         if self._before_drop is None or self._db.in_transaction:
             return
         orphans, change_counter = self._before_drop

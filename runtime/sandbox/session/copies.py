@@ -36,8 +36,8 @@ _REPEATED_PAGES: Final = 1024
 """If more than this many of the pages that earlier parts have sent have changed since, the pull
 begins again instead of resending them."""
 _HEADER_BYTES: Final = {2: 12, 5: 12, 10: 8, 13: 8}
-"""The size of a B-tree page's header, by its first byte. Every other page begins with the number of
-a page, so its first byte is 0 or 1 up to :data:`MAX_COPY_PAGES`."""
+"""The size of a B-tree page's header, by its first byte. That byte also tells B-tree pages from the
+others, which begin with a page number: up to :data:`MAX_COPY_PAGES`, its first byte is 0 or 1."""
 _SCHEMA: Final = "SELECT rowid, type, rootpage, CAST(sql AS BLOB) FROM main.sqlite_schema"
 _NEEDS_VACUUM: Final = (
     "this database was written by Torpor 0.3.0, so its pages may still have deleted values: run "

@@ -24,12 +24,14 @@ from runtime.sandbox.inner import SAMPLE, Misses
 
 DEFAULT_KIB: Final = 1000
 _REPEATED: Final = 256 // SAMPLE
-"""The size is reconsidered after this many repeated misses in the sample, which stand for 1 MiB."""
+"""The cache may grow once SQLite has had to read sampled pages again this many times. Only one page
+in ``SAMPLE`` is tracked, so that stands for about 1 MiB of repeated reads."""
 _BACKOFF: Final = 64 * _REPEATED
 """If the worker has granted less than was requested, this many additional repeated misses must
 occur before the next request."""
 _malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
-"""The GNU C library keeps freed memory in the process until this function is called."""
+"""The GNU C library's function that returns freed memory to the kernel, or None if the C library
+lacks it."""
 
 RequestCache = Callable[[int], int]
 """A function that requests a page cache of the given total size from the worker, and returns the

@@ -1,4 +1,4 @@
-"""Matches Hrana's arguments with the parameters of a statement.
+"""Matches the arguments of a request in Hrana, libSQL's protocol, with a statement's parameters.
 
 This runs in the sandbox, and not in the worker, because a short statement can take much memory: the
 parameter ``?32766`` makes a list with 32,766 elements."""
@@ -14,7 +14,7 @@ from runtime.common.sql.messages import Statement
 from runtime.sandbox.session.errors import Failed
 
 _HIGHEST: Final = 32_766
-"""SQLite rejects a parameter with a higher number."""
+"""The highest number that SQLite accepts in a parameter such as ``?7``."""
 
 
 def names(sql: str) -> list[str | None]:

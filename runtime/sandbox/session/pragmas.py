@@ -96,8 +96,9 @@ def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
 
 
 def _has_switched_keys_off(request: Request) -> bool:
-    """Return whether this request or its session has switched foreign keys off. A rebuild ends with
-    ``PRAGMA foreign_keys = ON``, whatever the database's default is."""
+    """Return whether this request or its session has switched foreign keys off. If so, a final
+    ``PRAGMA foreign_keys = ON`` is taken for the usual end of a script that rebuilds a table, and
+    not for a setting that later requests need."""
     settings = [lexer.pragma(step.sql) for step in request.statements if step.verb == "pragma"]
     settings += request.state.pragmas.items() if request.state else ()
     return any(name == "foreign_keys" and value and not is_on(value) for name, value in settings)

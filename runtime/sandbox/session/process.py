@@ -30,9 +30,9 @@ _GROWTH_KIB: Final = 16 << 10
 """If the peak memory of a sandbox has grown by more than this, the worker does not reuse the
 process, since it may never give that memory back."""
 _STUCK_S: Final = 0.05
-"""A timer kills the sandbox if a group of quick reads takes this much CPU time. The usual deadline
-does not suffice, because SQLite cannot be interrupted within one instruction, such as matching a
-regular expression."""
+"""A timer kills the sandbox if a group of reads that should be short (:attr:`SandboxJob.quick`)
+takes this many seconds of CPU time. The usual deadline does not suffice, because SQLite cannot be
+interrupted within one instruction, such as matching a regular expression."""
 _WARM_UP: Final = (
     Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
     Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),

@@ -1,5 +1,10 @@
 """Runs a worker's requests on one connection.
 
+A *job* is one message from the gateway worker, with one or more requests. The pages that its writes
+have changed are its *change set*, which the worker replicates as one Raft log entry, a *batch*. A
+replica's *position* is the fencing token of its newest writer, and its count of applied batches. A
+*session* is a series of requests, its *steps*, that share one connection.
+
 Requests without a session are independent: each begins with the default settings and leaves nothing
 behind. Under the write lock, several run in sequence and share one change set. Several reads share
 one snapshot.
@@ -227,7 +232,8 @@ class Runner:
             return Reply("aborted", outcomes)
 
     def reset(self) -> None:
-        """End the session, if there is one."""
+        """End the session, if there is one: close its cursor, and discard its transaction and its
+        writes. This sets ``broken`` if the connection cannot serve another client."""
         self._abort()
         self._shrink_cache()
         self.broken = self.broken or not self._connection.is_reusable

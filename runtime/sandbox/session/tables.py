@@ -58,7 +58,7 @@ class Table:
     @classmethod
     def of(cls, db: Any, name: str, schema: str = "main") -> Table | None:
         """Read a table's definition. Returns None if there is no such table. Raises
-        :class:`Unrecordable`."""
+        :class:`Unrecordable` if its columns hide all three names of its row id."""
         find = (
             f"SELECT name, sql FROM {schema}.sqlite_schema "
             "WHERE type = 'table' AND rootpage AND name = ? COLLATE NOCASE"

@@ -188,7 +188,8 @@ def _check(value: Any, declared: str, operation: str) -> None:
 
 
 def _marker(value: Any, *options: Any) -> Any:
-    """Implement :data:`MARKER`. Outside an index it returns its argument, as in libSQL."""
+    """Implement :data:`MARKER`. In an index, it checks that ``value`` fits the column's type, and
+    returns NULL. Outside an index it returns ``value``, as in libSQL."""
     last = options[-1] if options else None
     if not (isinstance(last, str) and last.startswith(_COLUMN)):
         return value

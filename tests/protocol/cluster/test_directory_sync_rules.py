@@ -4,6 +4,10 @@ The node under test is p1, in a cluster of p1 to p5 unless a test names another.
 *syncing* until it has merged the directories of a majority. A store is *whole* once it has synced;
 until then its node is *joining*. A store's *life* says that it is the n-th store of its node.
 
+A directory has the records of all databases, and the API keys. Its *digest* is a Merkle tree, whose
+root is in each heartbeat. A database is created by a round of Paxos on its name, and the *promise
+of a name* is what a node has promised and accepted in such rounds.
+
 A heartbeat makes p1 begin an exchange with its sender, and p1's first exchange has the number 1:
 
     requester   SyncRequest   the leaves of its digest tree
@@ -108,7 +112,8 @@ def test_P61_sync_needs_a_majority_in_which_only_a_whole_store_counts_itself(
 
 @pytest.mark.parametrize("whole", [True, False], ids=["whole store", "new store"])
 def test_P61_end_of_the_sync_is_announced_to_workers_and_peers_at_once(whole: bool) -> None:
-    """Only now may a worker reject an unknown key, and may a peer count on this node's promises."""
+    """From then on a gateway worker may reject an API key that it does not know, and peers may
+    choose this node as a coordinator."""
     node = syncing_node(identity_row("p1", whole=whole), cluster=TWO_NODES)
     node.step(ip.WorkerJoined, WORKER)
 
@@ -162,8 +167,8 @@ def test_P61_peer_counts_for_the_sync_again_once_it_has_joined() -> None:
 
 
 def test_P61_nodes_named_by_a_sync_response_are_counted_before_the_response() -> None:
-    """p1 and p2 are no majority of the four nodes that p2 knows, so the other two may have made
-    decisions that neither has seen."""
+    """p1 knows only p2, so this response would end its sync. But the response lists p3 and p4 too.
+    A majority of four nodes is three, so p1 needs one more directory."""
     node = syncing_node(cluster=TWO_NODES)
     named = tuple(ms.KnownNode(peer, store="", life=0, joined=True) for peer in ("p3", "p4"))
 
@@ -189,8 +194,8 @@ def test_P61_only_a_joining_node_syncs_at_once_with_the_nodes_that_a_response_na
 
 
 def test_P61_directory_of_a_store_that_is_lost_since_no_longer_counts_for_the_sync() -> None:
-    """p2's new store would not name p1 to the next requester. So p1 has only one of the two
-    directories that it needs."""
+    """A sync also ensures that a majority knows p1, and tells nodes that join later about it. p2
+    has lost the store in which it knew p1, so p1 has only one of the two syncs that it needs."""
     node = syncing_node()
     node.sync_with("p2")
 
@@ -542,7 +547,7 @@ def test_P61_responder_counts_the_requester_and_lists_known_nodes_only_from_a_wh
     whole: bool,
 ) -> None:
     """The response may make p2's store whole, so p2 counts as joined from now on. A responder that
-    is not whole names no nodes, so that a new node's configuration never spreads."""
+    is not whole lists no nodes, so that a new node's settings cannot add nodes to the cluster."""
     node = syncing_node(
         identity_row("p1", whole=whole, life=2),
         known_row("p2", joined=False),
@@ -562,8 +567,8 @@ def test_P61_responder_counts_the_requester_and_lists_known_nodes_only_from_a_wh
 
 
 def test_P62_requester_whose_store_was_rolled_back_gets_only_a_notice() -> None:
-    """A response would tell p2 that its store has passed the check, although it has forgotten a
-    promise."""
+    """p1 remembers three promises of p2's store, which now reports only two. p2 would take a normal
+    response as p1's confirmation that the store was not rolled back."""
     node = syncing_node(known_row("p2", promised=3))
 
     effects = node.receive(sync_request(promised=2), sender="p2")
@@ -574,8 +579,8 @@ def test_P62_requester_whose_store_was_rolled_back_gets_only_a_notice() -> None:
 
 
 def test_P61_requester_that_is_known_only_from_the_settings_gets_no_response() -> None:
-    """A node responds only to peers that it knows durably, so that a majority counts a joining node
-    before that node promises anything."""
+    """A node responds only to peers that it has recorded in its store. So when a joining node has
+    synced and begins to vote, a majority already knows it, and counts it as part of the cluster."""
     node = syncing_node(cluster=("p1",), known=NODES)
 
     effects = node.receive(sync_request(), sender="p2")
@@ -745,7 +750,8 @@ def test_R24_R36_created_key_is_broadcast_with_the_requested_fields() -> None:
 def test_R36_key_with_an_invalid_field_or_a_revoked_id_is_rejected(
     fields: dict[str, Any], problem: str | None
 ) -> None:
-    """A key is never changed or deleted, so a mistake would stay, and an id stays taken."""
+    """A key can be revoked, but never corrected or deleted. So an invalid field would stay for
+    ever, and the id of a revoked key stays taken."""
     node = syncing_node(api_key(1, id="0000000a", revoked=True))
     valid = {"id": "0000000b", "sha256": bytes(32), "app": "myapp", "scope": "read"}
 

@@ -7,6 +7,10 @@ The node under test is p1, and the members are p1, p2 and p3, unless a test says
 record is of epoch 5 (``EPOCH``), and the sample responses are for epoch 10 (``REQUESTED_EPOCH``).
 A coordinator grants its own request at once. A candidate is listed in the record, but has not
 joined yet. In a status, ``withdrawn`` means that the member has prepared a drop in epoch ``slept``.
+
+A member *prepares* a drop by stopping its rqlited for it, and the drop may be announced once a
+majority has done so. A *sleep* is a hibernation. A member votes for it after closing its *gate*,
+which admits queries to its replica. A *wake intent* requests the end of the sleep of one epoch.
 """
 
 from __future__ import annotations
@@ -365,7 +369,7 @@ def test_grant_of_another_epoch_does_not_count(epoch: int) -> None:
 
 def test_P5_coordinator_does_not_use_an_epoch_that_it_has_fenced_meanwhile() -> None:
     """A wake fences the epoch after that of the sleep, which is the one that p1 has requested for
-    the drop. A fenced epoch has no writer, even if a majority has granted it."""
+    the drop. p1 must not use an epoch that it has fenced, even if a majority has granted it."""
     node = hibernating_member("p1", record(epoch=REQUESTED_EPOCH - 1))
     node.receive(ms.DropRequest(DATABASE, until=node.now + limits.DROP_FRESH), sender="p4")
     node.receive(ms.WakeIntent(DATABASE, REQUESTED_EPOCH - 1), sender="p5")
@@ -459,8 +463,8 @@ def test_P32_promise_of_a_higher_epoch_voids_a_vote_but_opens_no_gate() -> None:
 
 
 def test_P3_P32_fencing_the_epoch_of_a_vote_voids_the_vote_but_opens_no_gate() -> None:
-    """A node that learns of an earlier, lost store fences its highest promise. No coordinator can
-    act in a fenced epoch, so the vote in it must not count either."""
+    """A node that learns of an earlier, lost store fences its highest promise. That takes the
+    promise away from the coordinator, and with it the vote to sleep in that epoch."""
     node = member_that_voted_to_sleep("p2")
 
     effects = node.receive(ms.RollbackNotice("", life=3, process="", promised=0), sender="p3")
@@ -563,7 +567,8 @@ def test_repair_retries_a_lost_epoch_at_once_with_the_same_remaining_members() -
 
 
 def test_repair_is_abandoned_when_its_second_epoch_is_lost_too() -> None:
-    """Any failure just ends a change of members, and the next one is planned afresh."""
+    """A repair retries a lost epoch only once. After that the change of members ends, and the next
+    one is planned afresh."""
     node = leader_that_has_requested_an_epoch_to_rebuild_p3()
     receive_all(node, {"p2": REJECTION, "p3": REJECTION})
     second_rejection = evolve(REJECTION, epoch=REQUESTED_EPOCH + 1)
@@ -604,8 +609,9 @@ def test_repair_is_abandoned_when_its_second_epoch_is_lost_too() -> None:
 def test_R8_interrupted_drop_is_aborted_if_no_majority_can_have_prepared_it(
     stored: Record, responses: Responses
 ) -> None:
-    """A member that has promised this epoch will never prepare the earlier drop. So the drop cannot
-    have been announced, and clients may have written since."""
+    """A member that has promised this epoch can no longer prepare the earlier drop. The members
+    that have prepared it, or still could, are no majority. So the drop was never announced, and it
+    must be aborted, because clients may have written since."""
     node = coordinator_that_has_requested_an_epoch(stored)
 
     effects = receive_all(node, responses)
@@ -731,8 +737,8 @@ def test_R8_repeated_drop_wins_its_epoch_while_a_member_is_unresponsive() -> Non
     ("peer", "can_abort"), [("p2", True), ("p4", False)], ids=["a member", "a former member"]
 )
 def test_only_promises_of_current_members_can_abort_a_drop(peer: str, can_abort: bool) -> None:
-    """Two of the three members must be known not to have prepared the drop, or the other two may
-    have."""
+    """Two of the three members must be known not to have prepared the drop. If that is known only
+    of p1, then p2 and p3 may have prepared it, and they are a majority."""
     node = hibernating_member("p1")
     statuses = {"p1": SERVING, peer: SERVING}
 

@@ -5,6 +5,11 @@ The node under test is p1, in a cluster of p1 to p5 unless a test names another.
 ``known`` lists nodes that count for majorities before p1 has stored anything about them. A store is
 *whole* once it has synced with a majority; until then its node is *joining*. A store's *life* says
 that it is the n-th store of its node. Times are in microseconds.
+
+*Twins* are two processes that run under one peer id, as after a data directory was copied. Both
+must stop. Each process has a random id, and puts the id of a suspected twin into the field ``twin``
+of its heartbeats. Twins do not receive each other's heartbeats, so a peer broadcasts a ``Twin``
+report, with the ``process`` and the ``twin`` of a heartbeat that it has received.
 """
 
 from __future__ import annotations
@@ -61,7 +66,8 @@ def node_that_sees_p2_with_bare_majorities() -> ScriptedNode:
 
 
 def test_P62_heartbeat_and_sync_request_describe_the_store() -> None:
-    """Peers notice a rollback by these fields. The trail has the counts of earlier processes."""
+    """By these fields, peers notice if the store is replaced with an old copy. ``promised`` counts
+    the store's promises, and ``trail`` has that count for each of its last earlier processes."""
     node = syncing_node(identity_row("p1", life=3, process="before", promised=7))
     store: dict[str, Any] = {
         "store": "s1",
@@ -634,7 +640,8 @@ def test_P63_twin_is_reported_when_a_former_process_of_a_peer_reappears(
 def test_P63_twin_is_reported_when_a_process_of_a_peer_names_a_new_one(
     twins: list[str], reported: bool, whole: bool
 ) -> None:
-    """The process that is named has to stop, but does not receive that heartbeat itself."""
+    """The process whose id is in the heartbeat's field ``twin`` has to stop. It does not receive
+    that heartbeat itself, so p1 reports it, but not again while the field stays the same."""
     node = syncing_node()
     *earlier, last = twins
     for twin in earlier:
@@ -655,8 +662,8 @@ def test_P63_report_of_another_peers_twin_or_of_the_own_process_is_ignored() -> 
 
 
 def test_P63_process_names_each_reported_twin_once_and_keeps_running() -> None:
-    """A report proves nothing, because a dead predecessor's heartbeat may arrive late. If the other
-    process is alive, it stops when it learns that it is named."""
+    """The report may stem from a late heartbeat of a dead predecessor, so p1 only announces the
+    other process as its twin. If that process is alive, it stops when it learns of this."""
     node = syncing_node()
 
     first = node.receive(ms.Twin("p1", process="a", twin="b"), sender="p2")
@@ -671,8 +678,8 @@ def test_P63_process_names_each_reported_twin_once_and_keeps_running() -> None:
 
 @pytest.mark.parametrize("twin", ["a", "b"], ids=["reported before", "not reported before"])
 def test_P63_process_that_its_twin_names_sends_a_last_heartbeat_and_halts(twin: str) -> None:
-    """A process that names this one was alive after this one started, so both run. The last
-    heartbeat names the other, so that it stops too."""
+    """Another process under the id p1 has announced this one as its twin, so it was alive after
+    this one started. This one announces the other in return, so that both stop."""
     node = syncing_node()
     node.receive(ms.Twin("p1", process="a", twin=""), sender="p2")
 

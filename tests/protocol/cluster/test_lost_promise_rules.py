@@ -6,6 +6,10 @@ test says otherwise. A store's ``life`` says that it is the n-th store of its no
 counts its steps that promised anything. Peers remember both, and send a ``RollbackNotice`` with
 their values to a node that is behind. A ``Forgotten`` row means that the node has lost its promises
 for a database. A candidate is listed in the record, but has not joined yet.
+
+A store's ``trail`` lists the last processes that ran on it, each with its count of promises. A node
+that learns that it has lost a store begins a *new life*: it takes a new store id, syncs again, and
+treats all its promises as lost.
 """
 
 from __future__ import annotations
@@ -234,8 +238,8 @@ def test_P62_new_life_requests_lost_promises_from_members_that_have_reported_bef
 
 
 def test_P62_new_life_ignores_the_end_of_a_sync_that_began_before_it() -> None:
-    """That sync was requested for a whole store, so it lacks the promises of names. p2 is down at
-    the notice, so no new request replaces the old one."""
+    """Peers send their promises of database names only to a node that may have lost its own, which
+    the old request did not say. p2 is down at the notice, so no new request replaces that one."""
     node = ScriptedNode("p1")
     node.boot()
     request = node.receive_heartbeat("p2").sent_one(ms.SyncRequest)

@@ -5,6 +5,11 @@ has no replica of a ``remote_record``. An incarnation such as ``s2-1-00`` is the
 the store s2, with a random suffix. A ``Version`` is (generation, epoch, sequence, writer), and the
 ``Stamp`` of a list of members is (generation, epoch, sequence). The sample record has the version
 (1, ``EPOCH``, 0, "s2") and the stamp (1, 3, 1).
+
+A *generation* is one of the successive Raft groups of a database. A *preference* is an operator's
+override of the settings for one database. An *attempt* is the ballot number of the round of Paxos
+that creates a name. If two databases have one name, the loser is *quarantined*: it is stopped, and
+its data is kept.
 """
 
 from __future__ import annotations
@@ -240,8 +245,9 @@ def test_P20_drop_survives_a_restart_whether_or_not_the_record_was_known(
 
 
 def test_P20_causal_context_stores_exactly_the_creations_seen_in_any_order() -> None:
-    """Seen but absent means dropped. So one creation too many would drop a living database, and one
-    too few would let a dropped one come back."""
+    """A node takes a database for dropped if it has seen its creation, but has no record of it. So
+    one creation too many would drop a living database, and one too few would revive a dropped
+    one."""
     for seen in permutations(range(1, 7), 4):
         context = Context()
         for number in seen:
@@ -254,8 +260,8 @@ def test_P20_causal_context_stores_exactly_the_creations_seen_in_any_order() -> 
 
 
 def test_P10_P11_drop_clears_only_its_own_stored_creation_and_keeps_the_name_promise() -> None:
-    """A later attempt would continue a stored creation, so that of a dropped database must go. The
-    promise stays, so that the name's next database gets a higher attempt."""
+    """As in Paxos, a later attempt finishes a creation that it finds stored, so the drop deletes
+    it. The promised attempt stays, so that the name's next database gets a higher one."""
     attempt = Attempt(9, "p3")
     promise = rows.NamePromise("myapp_users", attempt, record().creation, stored=Attempt(3, "p3"))
     node = syncing_node(promise, older_namesake(), remote_record())

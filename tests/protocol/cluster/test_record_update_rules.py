@@ -3,7 +3,8 @@
 The database has the members p1, p2 and p3, and its record is of ``EPOCH``, which is 5. The node
 under test is p3, and p1 coordinates and leads the Raft group, unless a test says otherwise. p4 and
 p5 are no members. To *fence* an epoch is to promise it to nobody. A list of members has a version
-of its own, its ``Stamp``: (generation, epoch, sequence).
+of its own, its ``Stamp``: (generation, epoch, sequence). A *sleep* is a hibernation, and a *wake*
+ends it. A *probe* reads the state of the local rqlited, including the voters of its Raft group.
 """
 
 from __future__ import annotations
@@ -146,7 +147,7 @@ def test_P71_unknown_record_written_by_the_nodes_own_store_stops_it() -> None:
 
 
 def test_P33_hibernating_member_wakes_for_a_newer_active_record() -> None:
-    """It has missed the wake. Like any start, this one fences the epoch after that of the sleep."""
+    """It has missed the wake. As in any wake, it fences the epoch after that of the sleep."""
     node = hibernating_member("p3")
 
     effects = node.receive(ms.RecordUpdate(record(phase="active", epoch=9)), sender="p1")
@@ -193,7 +194,8 @@ def test_P33_start_is_abandoned_for_a_later_sleep() -> None:
 
 
 def test_P33_start_is_abandoned_for_a_sleep_whose_epoch_the_member_promised() -> None:
-    """Only a promise above the record's epoch keeps a member from following the record."""
+    """A promise of an epoch above the record's would keep the start going. A promise of the
+    record's own epoch does not, because the member has made it for that very sleep."""
     node = waking_member("p3")
     node.receive(ms.PromiseRequest(DATABASE, 9, "sleep", node.record.stamp), sender="p1")
 
@@ -376,7 +378,8 @@ def test_P6_member_rejects_a_list_that_its_promise_supersedes(
 def test_P6_member_stores_a_list_only_if_its_epoch_is_above_the_fenced_one(
     fenced: int, stored: bool
 ) -> None:
-    """Nobody may write in a fenced epoch. Here a restart fences the epoch after the promise."""
+    """A member accepts no list of an epoch that it has fenced. Here the restart of its rqlited
+    fences the epoch after the promised one."""
     node = serving_member("p3")
     node.receive(ms.PromiseRequest(DATABASE, fenced - 1, "replace", node.record.stamp), sender="p1")
     node.rqlited_exits("crashed")
@@ -475,8 +478,9 @@ def test_P52_any_probe_of_the_leader_detects_a_stray_voter() -> None:
 
 
 def test_P52_join_order_counts_as_obeyed_only_by_the_joiners_own_promise() -> None:
-    """Members join one at a time, so the leader p1 must not end the change early. p3 fences the
-    order's epoch when it obeys, so a status with a lower promise is from before that."""
+    """The leader p1 has ordered p3 to join, and must not end the change early, because members join
+    one at a time. p3 fences the order's epoch when it obeys, so only a status of p3 with at least
+    that epoch shows that it has."""
     node = leader_that_is_storing_new_members()
     stored = node.receive(ms.MembersStored(DATABASE, JOIN_EPOCH, stored=True), sender="p2")
     assert stored.recipients(ms.JoinOrder) == ["p3"]

@@ -8,6 +8,10 @@ p4 and p5 are the *requesters*, whose clients wait, and p1 has made an offer its
 A response is *denied* if its sender knows no such database and promises the name to the attempt.
 ``offer(...)`` is a denial that also offers to be a member. A syncing node responds *unsure*.
 ``EXISTING`` is the record of a database that has the name already.
+
+A requester broadcasts its request, and all nodes respond to the coordinator. So a response can
+arrive before the request does, and the coordinator then begins the attempt as if it had the
+request. Its *round* is what it holds in memory about the running attempt.
 """
 
 from __future__ import annotations
@@ -165,7 +169,7 @@ def test_response_to_a_higher_attempt_begins_that_attempt() -> None:
 
 
 def test_response_to_a_higher_attempt_is_ignored_if_the_name_exists() -> None:
-    """Nothing is left to create, so the missing request need not be made up for."""
+    """Such a response would otherwise begin that attempt, but nothing is left to create."""
     node = coordinator_collecting_offers()
     node.receive(ms.RecordUpdate(EXISTING), sender="p3")
 
@@ -175,8 +179,8 @@ def test_response_to_a_higher_attempt_is_ignored_if_the_name_exists() -> None:
 
 
 def test_response_does_not_revive_an_attempt_that_has_ended() -> None:
-    """The stored promise shows that p1 has had the request before its restart. So the response is
-    late, and has not overtaken anything."""
+    """A response begins an attempt only if p1 has not had its request yet. The stored promise shows
+    that p1 had this one before its restart, so the response is merely late, and is ignored."""
     node = ready_node("p1", rows.NamePromise(NAME, ATTEMPT))
 
     effects = node.receive(offer("p2"), sender="p2")
@@ -194,7 +198,8 @@ def test_response_begins_no_attempt_on_a_syncing_node() -> None:
 
 
 def test_response_to_the_running_attempt_does_not_repeat_its_request() -> None:
-    """The running round alone shows that the response has not overtaken its request."""
+    """p1 makes up for a missing request by sending one to itself. A running round shows that it has
+    had the request, even without a stored promise, so it sends none."""
     node = coordinator_collecting_offers()
     # No inputs separate a round from its promise. It is removed so that only the round decides.
     del node.state.names[NAME]
@@ -503,8 +508,8 @@ def test_R44_node_that_has_not_responded_fills_the_member_list() -> None:
 
 
 def test_R44_decommissioning_node_fills_the_member_list_unless_it_is_listed_already() -> None:
-    """Such a node counts as absent although it has responded, and is replaced later. p2 was chosen
-    for its offer, and must not be listed twice."""
+    """p3 has made no offer, but is listed without an address like a node that has not responded,
+    and is replaced later. p2 was chosen for its offer, and must not be listed twice."""
     node = coordinator_collecting_offers()
     node.receive(offer("p2"), sender="p2")
     node.receive(response("denied", offer=None), sender="p3")
@@ -589,8 +594,9 @@ def test_P11_coordinator_does_not_resume_a_creation_whose_database_was_dropped()
 
 
 def test_P14_number_of_a_new_creation_is_durable_even_if_nothing_else_is_written() -> None:
-    """A store must never use a number twice. p1 has promised a higher attempt meanwhile, so it does
-    not store its own proposal, but the others get it."""
+    """A store numbers its creations for the databases' ids, and must never use a number twice. p1
+    has promised a higher attempt meanwhile, so it does not store its own proposal, but the others
+    get it."""
     node = coordinator_collecting_offers()
     node.receive(offer("p2"), sender="p2")
     node.receive(offer("p3"), sender="p3")

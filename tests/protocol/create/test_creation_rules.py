@@ -175,7 +175,7 @@ def test_P12_chosen_member_gets_no_replica_while_it_is_syncing() -> None:
 
 def test_P12_member_does_not_bootstrap_if_the_record_names_another_store_of_its_node() -> None:
     """The other store may have bootstrapped already, and a second bootstrap would vote with a blank
-    log. A ``restart`` finds no data, after which the member joins."""
+    log. So rqlited starts as if it had data, finds none, and the member then requests to join."""
     node = ready_node("p2", identity_row("p2", store="another"))
 
     effects = node.receive(ms.RecordUpdate(NEW_RECORD), sender="p1")

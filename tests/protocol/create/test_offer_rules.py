@@ -167,8 +167,8 @@ def test_P62_P11_both_responses_carry_the_life_of_the_store_and_the_known_nodes(
 
 @pytest.mark.parametrize("whole", [True, False], ids=["has synced before", "has never synced"])
 def test_P11_syncing_node_names_other_nodes_only_if_its_store_is_whole(whole: bool) -> None:
-    """A store is whole from its first sync on. Until then the node must not make others known, so
-    that a new node's configuration never spreads."""
+    """A store is whole from its first sync on. Until then the node lists no other nodes, so that a
+    new node's settings cannot add nodes to the cluster."""
     node = syncing_node("p2", identity_row("p2", whole=whole))
 
     effects = node.receive(create_request(), sender="p1")
@@ -265,8 +265,8 @@ def test_node_with_an_offer_polls_the_coordinator_until_a_record_arrives() -> No
 
 
 def test_full_node_offers_the_slot_of_an_idle_follower_for_a_new_database() -> None:
-    """Another node's creation cannot wait in this node's queue, so it may count on the slot of a
-    database that is idle here."""
+    """A local client would wait in a queue until a slot is free, but another node's creation
+    cannot. So p2 counts on the slot of a database that is idle here, and can be put to sleep."""
     node = idle_member("p2", leader="p1", max_databases=1)
 
     effects = node.receive(create_request(name="orders"), sender="p1")
@@ -278,8 +278,8 @@ def test_full_node_offers_the_slot_of_an_idle_follower_for_a_new_database() -> N
 def test_slot_of_an_idle_follower_is_not_offered_for_a_replacement(
     max_databases: int, room: int
 ) -> None:
-    """The follower's database may be in use on its leader, and the copy of the other database would
-    then never complete."""
+    """A follower gets no queries, so it looks idle even if its database is busy. Its slot would
+    then not become free, and the replacement replica could never copy its data."""
     orders = initial_record(creation(ATTEMPT, members=("p1", "p3", "p4"), name="orders"))
     node = idle_member("p2", leader="p1", max_databases=max_databases)
     node.receive(ms.RecordUpdate(orders), sender="p1")

@@ -5,6 +5,9 @@ know, and their requests get the ids 1, 2 and so on. A write makes p5 a *request
 an attempt to create the name, which is a number and a coordinator, and makes an offer itself. A
 request with ``creates=False`` begins a *lookup* at all nodes instead, in which p5 counts itself as
 sure that the name is unknown. ``EXISTING`` is the record of a database that has the name.
+
+A creation is a round of Paxos: nodes *promise* the name to an attempt, and then *store* the
+proposed creation. It is final once a majority has stored it, and its record is published then.
 """
 
 from __future__ import annotations
@@ -206,7 +209,8 @@ def test_failure_of_an_attempt_whose_number_is_not_lower_rejects_the_clients(
 def test_failure_of_another_creation_leaves_the_clients_and_the_offer_alone(
     failed: Attempt, name: str
 ) -> None:
-    """The attempt for which the clients wait may still succeed."""
+    """The attempt for which the clients wait may still succeed. So the node keeps the slot that it
+    has offered for a replica, until the timer ``lease`` ends that offer."""
     node = requester_in_attempt_2_of_p2()
 
     failure = ms.CreateFailed(failed, "myapp", name, "insufficient-nodes", detail="")
@@ -310,7 +314,8 @@ def test_R23_lookup_ends_once_a_majority_is_sure_that_the_name_is_unknown() -> N
 
 
 def test_R23_lookup_ends_once_all_nodes_have_responded_even_if_they_are_not_sure() -> None:
-    """They have stored a creation, but it has never begun if no node has its record."""
+    """They are not sure because they have stored a creation of the name. But no node has its
+    record, so that database has never served, and may be reported as unknown."""
     node = ready_node("p5")
     token = node.client_requests(creates=False).sent_one(ms.LookupRequest).token
     for peer in ("p1", "p2", "p3"):

@@ -3,6 +3,10 @@
 The node under test is p1, in a cluster of p1 to p5. The arguments of ``ScriptedNode`` are the rows
 in its store. A store is *whole* if it has everything that its node has ever promised. A *candidate*
 is listed in a record, but has not joined the Raft group yet.
+
+An *incarnation* is the id of one database, which a later database of the same name does not share.
+Data is *orphaned* if it belongs to none of the node's replicas. A database is *quarantined* if
+another one has the same name. An operator *retires* a node to declare it dead for good.
 """
 
 from __future__ import annotations
@@ -37,8 +41,9 @@ OPTIONAL_ROWS = (
 
 
 def test_P62_restart_keeps_the_store_identity_and_extends_the_process_trail() -> None:
-    """Peers detect a rollback by the counts of promises of the last processes. The trail is full
-    here, so its oldest entry makes room."""
+    """The *trail* lists the last processes of the store, each with its count of promises, from
+    which peers notice if the store is restored from a backup. It is full here, so its oldest entry
+    is dropped."""
     trail = tuple(rows.ProcessMark(str(number), number) for number in range(limits.TRAIL))
     before = identity_row("p1", whole=False, life=3, decommissioning=True, trail=trail)
     node = ScriptedNode("p1", before)

@@ -1,8 +1,9 @@
 """Rules that depend on how many members a database has, or how many databases a node has.
 
-Most tests have one database with three members, for which many wrong formulas give the right
-number. The node under test is p1, which coordinates and leads. A *candidate* is listed in the
-record, but has no vote yet.
+The tests in other files mostly have one database with three members, for which many wrong formulas
+give the right number. The node under test is p1, which coordinates and leads. A *candidate* is
+listed in the record, but has no vote yet. A member's *join stamp* is part of its Raft node id. A
+*seal* certifies that the replicas of a hibernating database are equal.
 """
 
 from __future__ import annotations
@@ -126,7 +127,8 @@ def test_P54_member_needs_a_copy_only_if_that_would_help(lost: Lost, needs_copy:
 
 @pytest.mark.parametrize("process", ["none", "starting"])
 def test_P54_member_without_data_requests_no_copy_in_other_process_states(process: str) -> None:
-    """Without a process it is asleep or backs off, and with one it has had its order."""
+    """It sends join requests only in the state ``requesting``. In ``none`` it is asleep or waits
+    for a backoff, and in ``starting`` its rqlited has already been launched."""
     replica = replica_of_p1("p1 p2 p3", "", MembershipState(lost="missing"), process)
 
     assert replica.needs_copy

@@ -2,6 +2,10 @@
 
 The node under test is p1, unless a test names another one. The database has the members p1, p2 and
 p3, and p1 leads. Some tests call a part of the engine's state directly.
+
+A *reader* is a gateway worker with a permit to read the *sealed copy*, which is the file that a
+clean hibernation has left. A *closing* revokes those permits. An awake database occupies one *slot*
+of ``max_databases``, and a starting rqlited also one *start slot* of the setting ``starts``.
 """
 
 from __future__ import annotations
@@ -45,8 +49,7 @@ def replica_in_state(state: str, **parts: Any) -> Replica:
 
 
 def member_whose_start_is_queued() -> ScriptedNode:
-    """Return p1, which p2 has woken. It has no slot for a start, so its start stays in the
-    queue."""
+    """Return p1, which p2 has woken. It has no start slot, so its start stays in the queue."""
     node = hibernating_member("p1", starts=0)
     node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p2")
     assert node.state.queued_starts == {DATABASE}
@@ -121,8 +124,8 @@ def test_P2_removal_of_a_member_ends_if_its_epoch_is_not_granted_in_time() -> No
 
 
 def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None:
-    """A majority is awake, so the sealed copy may be outdated. Each worker needs a response without
-    a permit, so that its clients take the normal path."""
+    """A majority denies that it still sleeps, so the sealed copy may be outdated. Each worker needs
+    a response without a permit, so that its reads go to rqlited instead."""
     node = hibernating_member("p1", record(seal=Seal(EPOCH, applied=9)))
     node.step(ip.WorkerJoined, worker=2)
     proof = node.step(ip.ReadSealed, worker=1, app="myapp", name="users").sent_one(
@@ -163,8 +166,8 @@ def test_P34_worker_counts_as_a_reader_until_it_acknowledges_the_newest_closing(
 
 
 def test_P34_closing_an_unread_sealed_replica_keeps_only_its_seal() -> None:
-    """No worker has to be informed. The seal is kept, because the copy is readable again during the
-    first start."""
+    """No worker has a permit to revoke. The seal is kept, because the copy may be read again while
+    rqlited starts for the first time after the sleep."""
     readers = Readers()
     readers.keep(epoch=5, index=9)
 
@@ -283,7 +286,8 @@ def test_offer_reduces_the_room_in_the_heartbeat() -> None:
 def test_stopping_database_occupies_a_slot_until_it_has_no_process(
     state: str, process: str, slots: int
 ) -> None:
-    """``max_databases`` limits the rqlited processes, whatever the state of their databases is."""
+    """``max_databases`` limits the rqlited processes, whatever the state of their databases is. A
+    member that is requesting a copy counts too, because it is about to start one."""
     node_state = NodeState(Config("p1"))
 
     node_state.add_replica(replica_in_state(state, process=ProcessState(process)))

@@ -1,4 +1,7 @@
-"""The states in which the rule tests of a drop begin. The operator's node is p4."""
+"""The states in which the rule tests of a drop begin. The operator's node is p4.
+
+A member *prepares* a drop by stopping its rqlited for it, and storing that it has done so.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,13 @@ from tests.protocol.states import hibernating_member, serving_member
 DROP_EPOCH = EPOCH + 1
 """The epoch that p1 gets for the drop."""
 OUTCOME_TIMEOUT_OF_P2 = 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY
-"""How long p2 waits for the outcome of a drop that it has prepared. It is second in rank."""
+"""How long p2 waits for the outcome of a drop that it has prepared, before it tries to coordinate
+that drop itself. The members try in turn, so p2 waits one ``RANK_DELAY`` longer than p1."""
 
 
 def fresh_prepare(node: ScriptedNode, epoch: int = DROP_EPOCH) -> ms.PrepareDrop:
-    """Return a ``PrepareDrop`` that its sender has just confirmed to this node."""
+    """Return a ``PrepareDrop`` that this node obeys without first checking with the sender that the
+    drop is still wanted, because its ``until`` shows that such a check has just been made."""
     return ms.PrepareDrop(DATABASE, epoch, until=node.now + limits.DROP_FRESH)
 
 

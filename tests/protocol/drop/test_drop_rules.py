@@ -5,7 +5,10 @@ member to coordinate it. That member, p1, gets ``DROP_EPOCH`` and sends a ``Prep
 member then stops its rqlited, and reports ``DropPrepared``. Finally p1 broadcasts ``Dropped``.
 
 Operators' requests have negative ids. A ``DropRequest`` or ``PrepareDrop`` is *fresh* if its
-``until`` is in the next ``DROP_FRESH``. The receiver has any other confirmed first.
+``until`` is in the next ``DROP_FRESH`` on the receiver's clock. Otherwise it is *stale*, and the
+receiver checks whether the drop is still wanted: it sends back a new ``until``, and the sender
+*confirms* by repeating its message with that time. If a member that has prepared the drop does not
+learn the outcome in time, it *takes over* as the coordinator, by requesting a new epoch.
 """
 
 from __future__ import annotations
@@ -137,7 +140,8 @@ def test_drop_is_not_confirmed_if_no_operator_is_waiting() -> None:
 
 
 def test_R8_coordinator_gets_an_epoch_and_then_prepares_the_other_members() -> None:
-    """Once a majority has promised the epoch, no older record can be written any more."""
+    """Only the holder of an epoch may decide a drop. So p1 sends no ``PrepareDrop`` until a
+    majority, here itself and p2, has promised it the epoch."""
     node = serving_member("p1")
     status = ms.ReplicaStatus(DATABASE, DROP_EPOCH, "active", ready=True)
 
@@ -342,7 +346,7 @@ def test_member_has_a_stale_prepare_confirmed_first(left: int) -> None:
     ids=["the epoch of the record", "not from a member"],
 )
 def test_member_responds_to_an_invalid_prepare_with_its_status(sender: str, epoch: int) -> None:
-    """An epoch that has written the record is over, and only members may hold one. The sender
+    """A drop needs an epoch above that of the record, and only members may hold one. The sender
     learns from the status what it has missed."""
     node = serving_member("p2")
 

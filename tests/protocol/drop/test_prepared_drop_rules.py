@@ -53,8 +53,8 @@ def test_stopped_member_stores_each_prepared_drop_and_reports_it_at_once() -> No
 
 
 def test_prepared_drop_cancels_a_pending_sleep_and_its_timers() -> None:
-    """The sleep's deadline would otherwise reopen the gate of a replica that has to stay
-    stopped."""
+    """p2 has stopped admitting queries for a proposed hibernation. The deadline of that proposal
+    would admit them again, although the replica now has to stay stopped."""
     node = draining_member("p2")
 
     node.receive(fresh_prepare(node, epoch=SLEEP_EPOCH + 1), sender="p3")
@@ -181,8 +181,8 @@ def test_client_waiting_for_a_dropped_database_triggers_a_new_creation() -> None
 
 
 def test_repeated_drop_removes_the_orphaned_data_of_the_database() -> None:
-    """The scan has found data of a dropped database, which would otherwise stay for a grace period.
-    An undrop finds the data only after it is given up."""
+    """A scan of the disk has found data of a dropped database. Repeating the drop sets it aside
+    without the usual grace period, because ``torpor undrop`` finds only data that was set aside."""
     node = ready_node("p4")
     node.receive(ms.Dropped(DATABASE), sender="p1")
     node.step(ip.DataFound, places=(("myapp_users", DATABASE),))

@@ -1,6 +1,11 @@
 """The stages of a sleep, as the coordinator p1 and the member p2 pass them, and their messages.
 
 Options such as ``stored`` and ``leader`` are those of :func:`tests.protocol.states.idle_member`.
+
+A *sleep* is a hibernation. The coordinator obtains an epoch, and proposes the sleep. Each member
+then *drains* its gate (it admits no new query, and waits for the running ones), and votes. The
+coordinator compares the digests of the replicas, and *commits* the sleep, whereupon all members
+stop rqlited. A sleep whose replicas were equal and have stopped cleanly is recorded with a *seal*.
 """
 
 from __future__ import annotations
@@ -35,7 +40,8 @@ NOMINATION_OF_P4 = ms.RecordUpdate(record(phase="active", candidates=("p4",), st
 
 
 def promise_to_nobody(epoch: int) -> rows.EpochPromise:
-    """Return the row with which a member fences this epoch."""
+    """Return the row with which a member *fences* this epoch: it promises the epoch to nobody, so
+    that no coordinator can use it."""
     return rows.EpochPromise(DATABASE, epoch, holder="")
 
 
@@ -106,7 +112,8 @@ def stopped_member(name: str, **options: Any) -> ScriptedNode:
 
 
 def idle_member_whose_rqlited_is_stopping(name: str) -> ScriptedNode:
-    """Return a member that is still idle, but stops its rqlited to replay its log (P38)."""
+    """Return a member that is still idle, but is stopping its rqlited. Its replica has differed
+    from the others, so it will restart and replay its log (P38)."""
     node = member_that_voted_to_sleep(name)
     node.receive(ms.SleepAbort(DATABASE, SLEEP_EPOCH, "they differ", odd=(name,)), sender="p1")
     assert (node.replica.state, node.replica.process.state) == ("idle", "stopping")

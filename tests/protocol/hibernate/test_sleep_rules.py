@@ -6,6 +6,12 @@ and coordinates. An *idle check* probes rqlited, and decides when the probe retu
 ``SEALED`` is the record of a sleep that was sealed in ``EPOCH``. Before a worker may read the
 sealed file, its node sends a ``CurrentRequest``, and a majority must confirm that it still sleeps.
 A *stamp* is the version of a list of members, and ``STAMP`` that of the present list.
+
+A member reports that it is idle in an ``IdleUpdate`` (*update*). A ``SleepRequest`` asks for a
+sleep before the timeout, and comes from an operator or from a node that needs the database's slot.
+A *draining* member has closed its gate for a proposed sleep, and waits for its queries to end. A
+*permit* allows a gateway worker to read the sealed file, and rqlited starts only after the worker
+has acknowledged the end of that permit.
 """
 
 from __future__ import annotations
@@ -48,7 +54,8 @@ ALWAYS_AWAKE = record(phase="active", preference=Preference(1, "s1", sleep_after
 
 
 def test_P30_member_reports_idleness_once_unused_for_its_timeout_and_keeps_checking() -> None:
-    """The update can be lost, so it is repeated with four checks in each timeout."""
+    """The update can be lost, so the idle member checks again, and repeats it, four times in each
+    timeout."""
     node = serving_member("p2")
     node.advance(node.config.hibernation_timeout - 1)
 
@@ -63,7 +70,8 @@ def test_P30_member_reports_idleness_once_unused_for_its_timeout_and_keeps_check
 
 
 def test_P30_idle_check_whose_probe_fails_is_repeated_soon() -> None:
-    """The decision needs rqlited's status, because its size and voters may keep it awake."""
+    """The check cannot decide without rqlited's status, because a large size or a missing voter may
+    keep the database awake."""
     node = serving_member("p2")
     node.advance(node.config.hibernation_timeout)
 
@@ -159,7 +167,8 @@ def test_sleep_request_causes_no_idle_check_of_a_stopping_rqlited() -> None:
 
 
 def test_sleep_request_causes_no_idle_check_of_a_member_that_is_waking() -> None:
-    """The query has cancelled the stop. rqlited still runs, but has to serve that query first."""
+    """The client's query has cancelled the stop. rqlited still runs, but the member does not serve
+    again yet, and only a member that serves can be idle."""
     node = snapshotting_member("p2")
     node.client_requests()
 
@@ -202,7 +211,8 @@ def test_P54_member_that_coordinates_a_sleep_sends_no_idle_update() -> None:
 
 
 def test_passive_request_is_served_but_does_not_keep_the_database_awake() -> None:
-    """A passive query is no use of the database."""
+    """A passive query is one that must not count as a use of the database, so the member becomes
+    idle on time."""
     node = serving_member("p2")
     node.advance(node.config.hibernation_timeout)
 
@@ -215,7 +225,8 @@ def test_passive_request_is_served_but_does_not_keep_the_database_awake() -> Non
 
 @pytest.mark.parametrize("asleep", [False, True], ids=["draining", "hibernating"])
 def test_passive_request_is_rejected_if_it_would_veto_or_end_a_sleep(asleep: bool) -> None:
-    """A passive query is no use of the database, so it opens no gate and starts nothing."""
+    """A passive query must neither keep a database awake nor wake it, so it opens no gate and
+    starts nothing."""
     node = hibernating_member("p2") if asleep else draining_member("p2")
 
     effects = node.client_requests(passive=True)
@@ -238,7 +249,8 @@ def test_passive_request_is_rejected_if_it_would_veto_or_end_a_sleep(asleep: boo
 def test_P35_member_confirms_its_sleep_unless_it_knows_newer_members(
     database: str, stamp: Stamp, confirms: bool
 ) -> None:
-    """The sender's majority need not overlap a majority of the newer members, which could write."""
+    """The sender counts a majority of its outdated list. That might share no member with a majority
+    of the newer list, which could have accepted writes."""
     node = hibernating_member("p2", SEALED)
 
     effects = node.receive(
@@ -280,7 +292,8 @@ def test_P35_syncing_member_does_not_confirm() -> None:
 
 
 def test_P35_member_between_two_starts_does_not_confirm() -> None:
-    """It has no process and no promise above the requested epoch, but it does not sleep."""
+    """Like a sleeping member, it has no process and no promise above the requested epoch. But it is
+    waking, and the run that has crashed may have taken part in a write."""
     node = waking_member("p2")
     node.rqlited_exits("crashed")
 
@@ -442,7 +455,8 @@ def test_R39_background_wake_is_timed_from_the_first_report_of_frequent_reads() 
 def test_R39_frequent_reads_schedule_no_needless_wake(
     wake_behind: int, database: str, asleep: bool
 ) -> None:
-    """The operator wants no such wakes, or there is no sleeping replica to wake."""
+    """With ``wake_behind=0`` the operator has turned off the wakes that frequent reads cause. In
+    the other cases there is no sleeping replica to wake."""
     node = hibernating_member("p1", SEALED, wake_behind=wake_behind)
     if not asleep:
         node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p2")

@@ -11,6 +11,11 @@ doubt the sleep, and p2 checks again after each ``NEXT_DOUBT``.
 ``EPOCH`` is the epoch of the active record, and ``SLEEP_EPOCH`` is the next.
 ``NEWER_EPOCH_REQUEST`` makes its receiver promise the epoch after ``SLEEP_EPOCH``.
 ``NOMINATION_OF_P4`` is a record that lists p4 as a candidate, which has not joined Raft yet.
+
+A *seal* certifies that all replicas are equal, so that any member's file may be read during the
+sleep. To *fence* an epoch is to promise it to nobody. A ``WakeIntent`` ends only the sleep whose
+epoch it names. A member *follows* a sleep that was recorded without its vote: it closes its gate to
+new queries, and stops when the running ones have ended (the gate is *drained*).
 """
 
 from __future__ import annotations
@@ -165,7 +170,8 @@ def test_P33_deadline_of_the_stops_covers_the_slowest_stop_and_precedes_the_doub
 def test_P34_stop_is_clean_if_the_snapshot_has_left_everything_in_the_database_file(
     snapshot_ok: bool, cause: str, wal_empty: bool, clean: bool
 ) -> None:
-    """Only that file is read during the sleep. An exit adds nothing to it, so a kill is as good."""
+    """Only that file is read during the sleep. After the snapshot, a normal exit adds nothing to
+    it, so a stop that ends in a kill is clean too."""
     node = snapshotting_member("p2")
 
     after_the_snapshot = node.rqlited_reports(ip.Snapshotted, ok=snapshot_ok, applied=0)
@@ -442,8 +448,8 @@ def test_P33_coordinator_waits_only_for_the_reports_of_the_members_that_voted() 
 
 
 def test_P33_sleep_is_recorded_without_a_seal_if_only_a_majority_reports_in_time() -> None:
-    """The database has no quorum any more, but nothing is known about p3's file. The report of p4,
-    which is no member, is no substitute."""
+    """With p1 and p2 stopped, the database cannot serve, so it is asleep. But a seal needs p3's
+    report, for which that of the non-member p4 is no substitute."""
     node = coordinator_that_stopped()
     report = ms.SleepReport(DATABASE, SLEEP_EPOCH, clean=True, applied=INDEX)
     node.receive(report, sender="p4")
@@ -475,7 +481,8 @@ def test_P6_P33_coordinator_wakes_the_database_if_no_majority_reports_in_time() 
 
 
 def test_P34_sleep_is_not_sealed_while_the_record_lists_a_candidate() -> None:
-    """A seal speaks for every node in the record, and the candidate has no such file."""
+    """A seal certifies the file of every node that the record lists, and the candidate's file was
+    not compared."""
     node = coordinator_that_stopped()
     node.receive(NOMINATION_OF_P4, sender="p2")
     report = ms.SleepReport(DATABASE, SLEEP_EPOCH, clean=True, applied=INDEX)
@@ -631,7 +638,8 @@ def test_restarted_member_stays_stopped_and_requests_the_status_of_the_others() 
 
 
 def test_member_that_stopped_on_a_commit_requests_no_status_at_the_end_of_a_sync() -> None:
-    """The notice makes the node sync again without a restart. Its coordinator still has time."""
+    """The ``RollbackNotice`` makes the node sync again without a restart. Unlike after a restart,
+    the coordinator may still record the sleep, so it is too early to doubt it."""
     node = stopped_member("p2")
     node.receive(ms.RollbackNotice(store="", life=2, process="", promised=0), sender="p1")
     assert node.state.syncing
@@ -692,7 +700,9 @@ def test_restarted_member_records_no_sleep_if_a_promise_comes_from_a_running_mem
 def test_restarted_member_records_no_sleep_that_was_ended_or_recorded_meanwhile(
     news: ms.Message, still_rests: bool
 ) -> None:
-    """Its record would be wrong, or needless. It rests until it starts or the epoch rises."""
+    """After the wake, p2's record of a sleep would be wrong, and after p1's record it would be
+    needless. ``resting`` marks a replica that was left stopped at the restart. It is cleared by a
+    start, or by a recorded sleep in a higher epoch."""
     node = restarted_member_that_requested_an_epoch()
     node.receive(news, sender="p1")
 
@@ -729,8 +739,8 @@ def test_P33_member_closes_its_gate_once_for_a_sleep_recorded_without_it(has_vot
 
 
 def test_P33_P38_following_member_stops_without_a_snapshot_when_its_gate_is_drained() -> None:
-    """The commit that it has ignored does not show that its data equals that of the others, so its
-    log may have to repair it after the next wake."""
+    """The member has not voted, so it ignores the commit, and its data was not compared. If that
+    data is wrong, a replay of the log could repair it, but not after a snapshot."""
     node = member_that_follows_a_sleep()
     node.receive(ms.SleepCommit(DATABASE, SLEEP_EPOCH, INDEX), sender="p1")
 
@@ -830,8 +840,9 @@ def test_P33_following_member_reopens_its_gate_when_the_database_is_active_again
 
 
 def test_P33_P40_member_with_a_newer_promise_responds_to_a_recorded_sleep_with_one_wake() -> None:
-    """It does not follow a sleep below its promise, so it wakes the others and has the record
-    corrected. Their responses bring the same record again, which must not cause another intent."""
+    """It has promised an epoch above that of the sleep, so it does not follow, but wakes the others
+    and has the record corrected. Their responses bring the same record again, which must not cause
+    another intent."""
     node = idle_member("p2")
     node.receive(NEWER_EPOCH_REQUEST, sender="p3")
 

@@ -10,6 +10,12 @@ with index -1 to the leader, whose strong read gives ``INDEX``, and one with tha
 members, which return the digest of their data. p1's own is ``DIGEST``. A ``SleepCommit`` with index
 -1 has no seal. ``NEWER_EPOCH_REQUEST`` makes its receiver promise the epoch after ``SLEEP_EPOCH``.
 ``NOMINATION_OF_P4`` is a record that lists p4 as a candidate, which has not joined Raft yet.
+
+A closed *gate* admits no new query, and is *drained* once every gateway worker has acknowledged
+that with no query in flight. To *fence* an epoch is to promise it to nobody. A member without data
+votes *absent*, which is neither a vote nor a veto. A *seal* certifies that the replicas are equal.
+A replica that differs (``odd``) restarts rqlited without a snapshot, and so *replays* its log. A
+snapshot would make its data final, because a replay covers only the entries after the last one.
 """
 
 from __future__ import annotations
@@ -223,7 +229,8 @@ def test_P3_coordinator_that_got_a_query_fences_its_epoch_instead_of_proposing()
 
 
 def test_epoch_that_is_granted_in_time_resets_the_count_of_late_answers() -> None:
-    """The count doubles the timeout of an epoch, which only a slow network needs."""
+    """Each request that has timed out doubles the timeout of the next one. That is no longer needed
+    once a majority has responded in time."""
     node = coordinator_that_requested_an_epoch()
     node.advance(limits.PROMISE_WINDOW)
     assert node.replica.epochs.late_answers == 1
@@ -831,7 +838,8 @@ def test_P34_sleep_with_all_votes_but_no_index_has_no_seal(ok: bool, leader: boo
 
 @pytest.mark.parametrize("index", [-1, INDEX])
 def test_P31_seal_response_before_enough_votes_is_ignored(index: int) -> None:
-    """Nothing has been requested yet, and a commit now would stop without p3's vote."""
+    """The coordinator has sent no ``SealRequest`` yet. Acting on the response could commit the
+    sleep without the vote of p3, which is live."""
     node = coordinator_with_votes_of_p1_and_p2()
 
     assert node.receive(ms.SealResponse(DATABASE, SLEEP_EPOCH, index, DIGEST), sender="p2").is_empty
@@ -891,7 +899,9 @@ def test_P6_candidates_vote_does_not_make_a_majority() -> None:
 
 @pytest.mark.parametrize("index", [0, INDEX])
 def test_P34_request_for_a_digest_causes_a_weak_probe_and_extends_the_vote(index: int) -> None:
-    """The member only has to see how far it has applied, and its coordinator is still at work."""
+    """A weak probe, without a strong read, is enough to see how far the member has applied. The
+    request shows that the coordinator is still at work, so the member waits longer for the
+    commit."""
     node = member_that_voted_to_sleep("p2")
     node.advance(limits.SECOND)
 
@@ -930,7 +940,8 @@ def test_P34_seal_request_before_the_members_vote_only_gets_its_status() -> None
 
 
 def test_leader_withdraws_its_vote_if_its_strong_read_finds_a_member_missing_from_raft() -> None:
-    """If the database slept now, all nodes would count a replica that is of no use in a quorum."""
+    """p3 is in the record, but has no vote in Raft. Only a running leader sees that, so during a
+    sleep all nodes would take the database for fully replicated."""
     node = member_that_voted_to_sleep("p2", leader="p2")
     node.receive(ms.SealRequest(DATABASE, SLEEP_EPOCH, index=-1), sender="p1")
     voters_without_p3 = node.replica.process.voters[:2]
@@ -965,7 +976,8 @@ def test_P34_member_polls_until_it_has_applied_the_seals_index(ok: bool, applied
 def test_P34_seal_response_has_the_index_at_which_the_replica_was_actually_read(
     digest: bytes, reported_index: int
 ) -> None:
-    """Digests are comparable only at one index, so the coordinator must see a later or no read."""
+    """Digests are comparable only at the same index. So the response must show if the replica was
+    read at a later index than requested, or could not be read (-1)."""
     node = member_that_voted_to_sleep("p2")
     node.receive(ms.SealRequest(DATABASE, SLEEP_EPOCH, INDEX), sender="p1")
     assert node.probe_returns(applied=INDEX + 1).actions(fx.Contents)
@@ -1069,7 +1081,8 @@ def test_P34_coordinator_keeps_waiting_for_the_last_digest(
 
 @pytest.mark.parametrize("index", [0, INDEX + 1])
 def test_P34_digest_at_another_index_aborts_the_sleep(index: int) -> None:
-    """That replica is not where the leader's read was, so the read no longer describes the log."""
+    """Digests are comparable only at the index of the leader's strong read. A later index also
+    shows that the log has grown since that read."""
     node = coordinator_that_requested_digests()
 
     effects = node.receive(ms.SealResponse(DATABASE, SLEEP_EPOCH, index, DIGEST), sender="p3")
@@ -1129,7 +1142,8 @@ def test_P3_sleep_is_not_committed_in_a_fenced_epoch() -> None:
 def test_P38_abort_names_the_replicas_that_differ_from_the_majority(
     digests: dict[str, bytes], odd: set[str]
 ) -> None:
-    """They must repair themselves before they are read, even if p1 has replayed its log before."""
+    """Those replicas must repair themselves before they are read. That p1 has replayed its log in
+    an earlier attempt changes nothing as long as a majority agrees."""
     stored = active_record(replicas=1 + len(digests))
     node = coordinator_that_requested_digests(stored=stored, replayed=True)
 
@@ -1209,7 +1223,8 @@ def test_P38_replica_that_differs_stops_behind_its_closed_gate_to_replay_its_log
 def test_P38_replica_that_still_differs_after_a_replay_is_set_aside_if_outvoted(
     odd: tuple[str, ...], set_aside: bool
 ) -> None:
-    """Its fault is older than its log. But without a majority against it, it may be right."""
+    """The fault is then in its snapshot, so only a new copy helps. But if no majority agrees
+    against it, its data may be the right one, and is kept."""
     node = idle_member_that_replayed_its_log("p2")
     vote_for_sleep(node, SLEEP_EPOCH)
 
@@ -1262,7 +1277,8 @@ def test_P38_commit_without_the_members_vote_does_not_clear_its_replay() -> None
 def test_P38_commit_clears_earlier_differences_only_if_the_replicas_were_found_equal(
     index: int, equal: bool
 ) -> None:
-    """Otherwise the fault may still be there, and no snapshot may make the data final."""
+    """Without a comparison, the replica may still differ. So it remembers its earlier repairs, and
+    takes no snapshot, after which a replay could not help."""
     node = idle_member_that_replayed_its_log("p2")
     # This stands for an earlier copy that had diverged, and was set aside and rebuilt.
     node.replica.membership.copies_set_aside = 1

@@ -4,6 +4,10 @@ P41).
 The database has the members p1, p2 and p3, while p4 and p5 have no replica. Unless a test says
 otherwise, it has hibernated since ``EPOCH``. A "waking" member has started rqlited, which is not
 ready yet. ``NOMINATION_OF_P4`` is a record that lists p4 as a candidate, which has not joined Raft.
+
+A ``WakeIntent`` ends only the sleep whose epoch it names. Before a start, a member *fences* the
+next epoch, which means that it promises it to nobody. A start *hangs* if rqlited is not ready
+within the time that it is allowed, which at first is one ``WAKE_DEADLINE``.
 """
 
 from __future__ import annotations
@@ -44,8 +48,8 @@ from tests.protocol.states import (
 
 @pytest.mark.parametrize("sender", ["p1", "p4"], ids=["from a member", "from a non-member"])
 def test_P41_wake_intent_fences_the_next_epoch_and_starts_rqlited_once(sender: str) -> None:
-    """The fence tells readers of the sealed file that the sleep is over (P35). A second intent
-    names a sleep that has ended."""
+    """The higher promise shows that the sleep is over, so that no node goes on reading its file as
+    if it were current (P35). A second intent names a sleep that has ended."""
     node = hibernating_member("p2")
 
     first = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender=sender)
@@ -122,7 +126,8 @@ def test_P41_wake_intent_ends_the_sleep_that_the_node_coordinates() -> None:
 def test_P33_sleeping_member_starts_only_if_another_runs_in_a_newer_epoch(
     sender: str, promised: int, state: str, starts: bool
 ) -> None:
-    """Every wake raises the promise, so only that status shows that this member has missed one."""
+    """Every wake raises a member's promise above the epoch of the sleep. So a status shows a missed
+    wake only if it comes from a running member with such a promise."""
     node = hibernating_member("p2")
 
     effects = node.receive(ms.ReplicaStatus(DATABASE, promised, state), sender=sender)
@@ -131,7 +136,8 @@ def test_P33_sleeping_member_starts_only_if_another_runs_in_a_newer_epoch(
 
 
 def test_P33_sleeping_member_follows_a_wake_even_if_it_has_promised_a_still_newer_epoch() -> None:
-    """A promise starts nothing, so the epoch of its sleep decides whether it has missed a wake."""
+    """This member's own promise does not show that it has woken. So it compares p1's promise with
+    the epoch of its sleep, and not with that promise."""
     node = hibernating_member("p2")
     node.receive(ms.PromiseRequest(DATABASE, EPOCH + 5, "wake", STAMP), sender="p3")
 
@@ -155,7 +161,8 @@ def test_P33_R44_waking_member_without_a_quorum_queries_the_present_members() ->
 
 
 def test_P33_member_whose_start_is_queued_does_not_query_the_others() -> None:
-    """It is not running yet, so it is not a quorum that it lacks."""
+    """The status requests serve to wake the others for a quorum, which this member does not need
+    until its rqlited runs."""
     node = hibernating_member("p2", starts=0)
     node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1")
     assert node.replica.process.queued
@@ -180,7 +187,8 @@ def test_P33_member_between_two_starts_neither_queries_nor_wakes_the_others() ->
 
 @pytest.mark.parametrize("copies", [False, True], ids=["requesting a copy", "receiving it"])
 def test_P33_member_without_data_does_not_query_the_others(copies: bool) -> None:
-    """The query serves to wake them, and a member without data wakes nobody."""
+    """The status requests serve to find and wake sleeping members, and a member without data wakes
+    nobody."""
     node = member_that_is_copying("p2") if copies else member_that_lost_its_data("p2")
 
     assert not node.advance(limits.QUORUM_POLL).sent(ms.ReplicaStatusRequest)
@@ -239,8 +247,9 @@ def member_whose_first_start_has_hung() -> ScriptedNode:
 def test_P33_waking_member_wakes_another_unless_that_is_futile(
     has_hung: bool, down: list[str], client_waits: bool, slept: int, wakes: bool
 ) -> None:
-    """It is futile after a hung start from the recorded sleep, if no majority is live and no client
-    waits. Two members that give up in turn would otherwise wake each other for ever."""
+    """It is futile only if all of this holds: an earlier start has hung, the other member's sleep
+    is the recorded one, no majority is live, and no client waits. Two members that give up in turn
+    would otherwise wake each other for ever."""
     node = member_whose_first_start_has_hung() if has_hung else waking_member("p2")
     for peer in down:
         node.peer_goes_down(peer)
@@ -330,7 +339,8 @@ def test_permanent_failure_does_not_end_the_restarts_of_an_active_database() -> 
 
 @pytest.mark.parametrize("offset", [-1, 1], ids=["an earlier run", "a later run"])
 def test_P41_readiness_of_another_run_does_not_open_the_gate(offset: int) -> None:
-    """Only a strong read on this very process shows that it has a quorum and all writes."""
+    """The report is about another process, and does not show that the present one has a quorum and
+    all writes."""
     node = waking_member("p2")
 
     assert node.rqlited_becomes_ready(run=node.replica.process.run + offset).is_empty
@@ -465,8 +475,8 @@ def test_R44_member_added_after_the_creation_is_treated_like_the_others() -> Non
 
 
 def test_P6_candidate_does_not_count_among_the_members_that_store_a_new_list() -> None:
-    """The leader p1 readmits p3, which has lost its data. The new list is valid only once it
-    overlaps every majority of the members, and the candidate is in none of them."""
+    """The leader p1 readmits p3, which has lost its data. Every later majority of the members must
+    include one that has stored the new list, and the candidate is in no such majority."""
     node = serving_member("p1")
     node.receive(NOMINATION_OF_P4, sender="p2")
     node.receive(ms.JoinRequest(DATABASE, "a token", offer=member("p3")), sender="p3")

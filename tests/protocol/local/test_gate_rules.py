@@ -5,6 +5,10 @@ is the follower p2, with worker 1, unless a test says otherwise. p1 leads, and c
 
 The timer ``idle`` probes rqlited, and the *idle check* runs when that probe returns. It makes the
 replica idle if no query is in flight, and none has come for ``TIMEOUT``, the hibernation timeout.
+
+Each change of a gate has a number, its *generation*. A closed gate is *drained* when every worker
+has acknowledged that generation with no query in flight. A ``SleepRequest`` asks for a sleep before
+the timeout. It comes from an operator, or from a full node that needs the slot (an *eviction*).
 """
 
 from __future__ import annotations
@@ -263,7 +267,8 @@ def test_R41_idle_check_counts_a_query_that_is_still_in_flight_as_use() -> None:
 
 
 def test_R41_report_without_queries_leaves_a_replica_idle() -> None:
-    """The worker only says that nothing is running, which is no use of the database."""
+    """The worker only says that nothing is running, which does not count as a use of the
+    database."""
     node = idle_member("p2")
 
     effects = node.step(ip.Used, 1, DATABASE, count=0, in_flight=0)
@@ -370,7 +375,8 @@ def test_R9_changed_timeout_schedules_no_idle_check_while_the_gate_is_closed() -
 
 
 def test_idle_member_notifies_the_coordinator_again_at_each_idle_check() -> None:
-    """An update can be lost, and so can the epoch that the coordinator then requests."""
+    """An update can be lost, and so can the coordinator's request for an epoch, which only a
+    further update makes it repeat."""
     node = idle_member("p2")
 
     node.advance(TIMEOUT // 4)

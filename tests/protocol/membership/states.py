@@ -1,4 +1,9 @@
-"""The states, messages and events that the tests of replacements and repairs have in common."""
+"""The states, messages and events that the tests of replacements and repairs have in common.
+
+The *record* of a database lists its members. Before the leader changes them, a majority must
+promise it an *epoch*, which is a ballot number as in Paxos. A member's *join stamp* is the part of
+its Raft node id that changes whenever it joins with an empty directory.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +115,8 @@ def member_loses_its_vote(node: ScriptedNode, name: str) -> Output:
 
 
 def machine_fails(node: ScriptedNode, name: str, *, still_reached_by: str = "") -> None:
-    """Let this peer go down. The live peers report that they cannot reach it either."""
+    """Let this peer go down. The live peers report that they cannot reach it either, except for the
+    peer ``still_reached_by``."""
     node.peer_goes_down(name)
     reachable = tuple(sorted({node.name, *node.peers} - {name}))
     for peer in node.peers:

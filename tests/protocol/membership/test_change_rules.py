@@ -6,6 +6,10 @@ record lists, but that has not joined yet. A member's *join stamp* is part of it
 
 The node under test is p1, which leads. The cluster has the nodes p1 to p5. Unless a test says
 otherwise, the members are p1, p2 and p3, and three are wanted.
+
+The leader waits up to ``JOIN_LEASE``, the order's *lease*, for the replica to join. A *surplus*
+member is one more than are wanted. A *stray voter* is in Raft's configuration, but not in the
+record.
 """
 
 from __future__ import annotations
@@ -122,8 +126,9 @@ def test_P52_leader_abandons_a_join_when_its_rqlited_exits() -> None:
 def test_P54_joiner_keeps_its_node_id_only_for_a_partial_copy_at_its_listed_address(
     recorded_stamp: int, port: int, stamp_of_copy: int, removed: tuple[str, ...], new_stamp: int
 ) -> None:
-    """A member that has begun its copy may have voted under its node id, and keeps it. Any other
-    gets the epoch as a new stamp, so that nobody counts on what its former id has acknowledged."""
+    """A member that has begun a copy under its listed stamp and address may have voted under that
+    node id, and keeps it. Any other gets the epoch as a new stamp, so that nobody counts on what
+    its former id has acknowledged."""
     node = leader(with_entry(active_record(), member("p3", join=recorded_stamp)))
     member_loses_its_vote(node, "p3")
     joiner = member("p3", raft=port, join=stamp_of_copy)
@@ -164,8 +169,9 @@ def test_fourth_member_is_not_admitted_if_a_member_goes_down_after_its_promise()
 
 
 def test_P6_joiner_counts_towards_storing_a_list_of_four() -> None:
-    """Any two majorities of an even number share two members, so one of them may be the joiner,
-    which remembers no promises. Here p1, p2 and p4 are the majority."""
+    """The joiner may have forgotten its promises. It can count all the same, because any two
+    majorities of four share two members, at least one of which remembers. Here p1, p2 and p4 are
+    the majority."""
     node = leader(active_record(candidates=("p4",), wanted=4))
     node.receive(join_request("p4"), sender="p4")
     node.probe_returns()
@@ -188,8 +194,8 @@ def test_P6_joiner_counts_towards_storing_a_list_of_four() -> None:
 def test_P6_only_another_member_counts_towards_storing_a_list_of_three(
     sender: str, counts: bool
 ) -> None:
-    """A list is valid once a majority has stored it that has promised no newer epoch. The joiner
-    may have lost its promises, and a candidate gives none."""
+    """A list is valid once a majority has stored it, which a member does only if it has promised no
+    newer epoch. The joiner may have forgotten such a promise, and a candidate gives none."""
     node = leader(active_record(candidates=("p4",)))
     node.receive(join_request("p3"), sender="p3")
     node.probe_returns()
@@ -218,8 +224,9 @@ def test_P51_one_of_four_members_can_rejoin_while_two_others_serve() -> None:
 def test_P51_second_member_is_ordered_to_copy_without_a_vote(
     wanted: int, decommissioning: bool
 ) -> None:
-    """Once it has a vote, nothing can be written without it, so a failed copy would end the
-    database. It stays a candidate, and its timeout is extended by the time for a copy."""
+    """Once it has a vote, nothing can be written without it, so a failed copy would block writes
+    for good. It therefore stays a candidate, and gets the time for a copy before it has to send its
+    next join request."""
     node = leader(active_record(members=("p1",), candidates=("p4", "p5"), wanted=wanted))
     node.step(ip.Decommission, OPERATOR, "p1", begin=decommissioning)
     node.receive(join_request("p4"), sender="p4")
@@ -308,7 +315,8 @@ def test_R9_no_member_leaves_if_all_are_wanted() -> None:
 
 
 def test_R9_decommissioning_member_leaves_first_and_the_last_member_takes_its_slot() -> None:
-    """That member has to leave anyway. All others keep their slots in the list."""
+    """That member has to leave anyway. The last member takes its position in the list, so that no
+    other member's position changes."""
     node = leader_of_five_that_should_be_four()
     node.receive_heartbeat("p2", decommissioning=True)
 
@@ -356,7 +364,8 @@ def test_R9_member_without_data_leaves_first() -> None:
 def test_R9_member_without_a_vote_leaves_first(
     without_vote: str, remaining: tuple[str, ...]
 ) -> None:
-    """An earlier attempt may have removed its vote, so the leader does not wait for that vote."""
+    """It adds nothing to the quorum. A removal waits until the members that stay have their votes,
+    but not for the one that leaves, whose vote an earlier attempt may have removed."""
     node = leader_of_five_that_should_be_four()
 
     member_loses_its_vote(node, without_vote)
@@ -645,8 +654,9 @@ def test_R44_leader_whose_rqlited_is_stopping_does_not_use_its_promised_epoch() 
 
 
 def test_R44_promise_is_ignored_after_a_crash_has_ended_its_change() -> None:
-    """After a second crash, rqlited restarts only after a backoff, so the epoch is not fenced yet.
-    But the change for which it was requested, the removal of the candidate, is over."""
+    """A restart would make the node promise a higher epoch, but after a second crash it waits for a
+    backoff. So the node still holds this epoch, although the change for which it was requested, the
+    removal of the candidate, is over."""
     node = leader(active_record(candidates=("p4",), wanted=3))
     node.rqlited_exits("crashed")
     node.rqlited_becomes_ready(leader=True)

@@ -4,6 +4,12 @@ order (P38, P51, P53, P54). ``test_rebuild_rules.py`` has the leader's side.
 The database is awake, its members are p1, p2 and p3, and p1 leads. The node under test is either
 the member p3, or the *candidate* p4, which the record lists although it has no vote yet. A member's
 *join stamp* is part of its Raft node id. A copy is complete when it has applied ``LEADER_INDEX``.
+
+A node *adopts* a database when a record lists it, and it has no replica yet. It then marks its
+*promises* of epochs as lost, because an earlier store of the node may have given some. It promises
+nothing until it has joined as a new voter, or has learned the promises of the other members. To
+*fence* an epoch is to promise it to nobody. A replica that is *set aside* is taken out of use, and
+its member needs a new copy.
 """
 
 from __future__ import annotations
@@ -302,8 +308,8 @@ def test_P54_member_with_a_full_disk_stands_back_only_if_there_are_others(
 
 
 def test_P38_replica_that_still_differs_after_replaying_its_log_is_set_aside() -> None:
-    """The fault is then older than the log, so only a new copy helps. That copy must not inherit
-    the suspicion against the old one."""
+    """The fault is then in the snapshot, so only a new copy helps. The marks of the failed replay
+    are cleared, or the new copy would be set aside at its first difference."""
     node = serving_member("p3")
 
     first_time = stop_because_replica_differs(node)
@@ -366,8 +372,8 @@ def test_P54_backoff_of_join_requests_begins_anew_after_a_failed_copy() -> None:
 
 
 def test_P54_member_keeps_requesting_its_copy_after_its_store_is_declared_lost() -> None:
-    """The notice ends every round that rests on the store's promises. Join requests do not, and
-    without them the member would never get its data."""
+    """The notice ends every operation that depends on the store's promises. Join requests do not
+    depend on them, and must go on, or the member would never get its data."""
     node = member_without_data()
 
     notice = ms.RollbackNotice(store="", life=2, process="", promised=0)
@@ -395,8 +401,8 @@ def test_P54_join_request_names_the_present_address_and_a_voters_join_stamp(
 
 
 def test_P51_node_that_makes_two_copies_sends_no_join_request_for_a_third() -> None:
-    """A request may cost another member its vote before the order comes, so a node requests only as
-    many copies as it can make. It checks again after the shortest backoff."""
+    """The leader may remove another member's vote before it sends the order, so a node requests
+    only the two copies that it can make at a time. It checks again after the shortest backoff."""
     node = ready_node("p4")
     catching_up = begin_copy_of_other_database(node, 1)
     node.rqlited_becomes_ready(catching_up, applied=0)

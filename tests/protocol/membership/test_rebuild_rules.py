@@ -8,6 +8,9 @@ its data. An admission takes these steps, within ``REBUILD_WINDOW``:
 
 ``membership.change`` is the admission under way. The epoch of the admission, ``JOIN_EPOCH``,
 becomes p3's *join stamp*, which is part of its new Raft node id.
+
+After the order, p1 waits up to ``JOIN_LEASE``, the order's *lease*, for p3 to join. A request's
+*token* identifies one start of its sender. A node *fences* an epoch by promising it to nobody.
 """
 
 from __future__ import annotations
@@ -159,8 +162,8 @@ def test_P52_leader_that_drains_for_a_sleep_ignores_a_join_request() -> None:
 
 
 def test_P52_leader_ignores_a_join_request_until_its_own_sleep_round_has_ended() -> None:
-    """A node runs one round at a time for a database. Here later records have overtaken its sleep
-    and reopened its gate, but the round lasts until its deadline."""
+    """A node changes no members while it coordinates a sleep. Here newer records have made p1
+    reopen its gate, but its own attempt at a sleep stays open until the deadline for the votes."""
     node = idle_member("p1")
     node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p2")
     node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p3")
@@ -314,8 +317,8 @@ def test_P51_admission_ends_if_an_epoch_for_a_sleep_is_requested_during_the_prob
 
 
 def test_P51_join_removes_the_former_voter_together_with_stray_voters() -> None:
-    """A voter that no record names counts in every majority, and never responds. With two such
-    voters, one more failure could end the group for good."""
+    """A stray voter, which the record does not list, never responds but raises the number of votes
+    that a majority needs. So it leaves with p3's former node id, before the new one is added."""
     node = leader_that_probes_for_a_join()
     node.probe_returns(voters=(*node_ids("p1", "p2", "p3"), "p9.late"))
 

@@ -7,6 +7,9 @@ coordinates, and logs as "repair begun".
 
 The cluster has the nodes p1 to p5. Unless a test says otherwise, the members are p1, p2 and p3,
 three are wanted, and p1 leads the databases that are awake.
+
+In a reconfiguration, the future members fetch the data and form a new Raft group, without starting
+rqlited. A database is *settled* if it has the wanted number of members, and none has to leave.
 """
 
 from __future__ import annotations
@@ -124,7 +127,8 @@ def test_P50_follower_probes_each_database_only_when_its_members_must_change() -
 
 
 def test_P50_follower_does_not_probe_for_the_leader_while_it_prepares_a_sleep() -> None:
-    """It could begin no change even if it led, and the probe would supersede that for its vote."""
+    """It could begin no change even if it led. Only the latest probe's result is handled, so a new
+    probe could also displace the one that its vote needs."""
     node = draining_member("p2")
 
     assert not machine_is_retired(node, "p3").actions(fx.Probe)
@@ -463,7 +467,8 @@ def test_P69_member_does_not_report_data_of_another_rqlite_version_as_missing() 
 def test_P69_member_does_not_report_a_replica_that_has_diverged_twice(
     diverged: int, reports: bool
 ) -> None:
-    """The cause is probably still there, so a further copy would diverge too."""
+    """A report would get it a new copy. But whatever made two copies differ from the other replicas
+    is probably still there, so a third would differ too."""
     node = member_whose_start_has_failed("p1", cause="data_missing")
     # This stands for copies that were set aside, each after two comparisons and a replay.
     node.replica.membership.copies_set_aside = diverged

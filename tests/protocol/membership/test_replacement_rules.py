@@ -6,6 +6,10 @@ writes the best one into the record as a *candidate*, which then has to request 
 
 The node under test is p1, which leads, unless a test names another. The cluster has the nodes p1 to
 p5. The members are p1, p2 and p3, and three are wanted. A *retired* node counts as dead at once.
+
+If no node has room, the search *pauses* for a while. A candidate's *join stamp* is part of its Raft
+node id. An *idle check* uses the result of a probe to decide whether the database is unused, and so
+may hibernate. A member closes its *gate* to new queries when such a sleep is proposed.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ from tests.protocol.states import idle_member, ready_node, serving_member
 
 REPLACE_AFTER = 5 * SECOND
 VOTE_TIMEOUT = 2 * limits.JOIN_LEASE
-"""How long a member that has its data may be without a vote."""
+"""How long a member that has its data may be without a Raft vote before it is replaced."""
 
 
 def leader_that_probes_because_p3_is_dead() -> ScriptedNode:
@@ -306,8 +310,8 @@ def test_P50_leader_begins_no_replacement_while_it_follows_the_others_into_a_sle
 
 
 def test_P50_leader_begins_no_replacement_while_it_collects_votes_for_a_sleep() -> None:
-    """Its own gate is open again, but its veto went to the holder of a newer epoch. So its own
-    round is still open, and the other members are preparing to stop."""
+    """A client has made p1 veto its own proposal, but the veto went to p2, to which p1 has promised
+    a newer epoch. So p1's attempt is still open, and the other members are preparing to stop."""
     node = idle_member("p1")
     node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p2")
     node.receive(ms.IdleUpdate(DATABASE, idle=True), sender="p3")
@@ -567,7 +571,8 @@ def test_P53_member_that_returns_without_its_vote_ends_the_pause() -> None:
 
 
 def test_P53_member_whose_readmission_has_failed_does_not_end_the_pause() -> None:
-    """It was back before the last search. Otherwise the searches would repeat without a backoff."""
+    """Only a member that has returned since the last search ends the pause, and p3 was live before
+    it. Otherwise a readmission that keeps failing would repeat without a backoff."""
     node = leader_that_awaits_offers_because_p3_has_no_vote()
     node.receive(offer("p4", room=0), sender="p4")
     node.receive(offer("p5", room=0), sender="p5")

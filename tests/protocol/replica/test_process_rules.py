@@ -4,6 +4,10 @@ The database has the members p1, p2 and p3, unless a test gives others. The node
 usually p2. p1 coordinates, and leads the Raft group. The record is in epoch ``EPOCH``. To *fence*
 an epoch is to promise it to nobody, so that no coordinator can use it. A *join stamp* is the part
 of a member's Raft node id that changes whenever the member joins with an empty directory.
+
+At the *wake deadline*, the clients that wait for a start get an error, and a start that hangs is
+ended. Each such timeout doubles the number of deadlines that the next start may pass. A *reader* is
+a gateway worker that reads a hibernating database's file, and no start begins until it has ended.
 """
 
 from __future__ import annotations
@@ -529,7 +533,8 @@ def test_start_keeps_its_deadline_if_it_has_campaigned() -> None:
 
 
 def test_joining_member_keeps_the_long_deadline_of_its_copy_while_another_member_serves() -> None:
-    """Other starts without a leader get a new wake deadline then. That would cut a copy short."""
+    """When another member serves, a start without a leader usually gets a new wake deadline. That
+    is much shorter than ``COPY_WINDOW``, and would cut this copy short."""
     node = member_copying_up_to_index_9()
     node.rqlited_reports(ip.LeaderChanged, leader="")
 
@@ -542,7 +547,8 @@ def test_joining_member_keeps_the_long_deadline_of_its_copy_while_another_member
 
 
 def test_member_stops_requesting_a_copy_when_the_database_hibernates() -> None:
-    """Only a running leader can admit it, so no request and no round may be left behind."""
+    """Only a running leader can admit it, so it sends no more join requests, and no request for an
+    epoch stays open."""
     node = member_about_to_request_a_copy()
     assert node.advance(0).sent(ms.JoinRequest)
 

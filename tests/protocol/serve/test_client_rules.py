@@ -6,6 +6,9 @@ under test is the member p2, or p4, which has no replica. Its requests get the i
 A *sealed copy* is the file that a clean hibernation has left. A gateway worker may read it without
 a wake, once a majority has confirmed that the database still sleeps (``CurrentRequest``). The
 effect ``SealedCopy`` grants that permit if it is ``open``, and otherwise denies or revokes it.
+
+A ``WakeIntent`` asks the members to wake a database. An *incarnation* is the id of one database,
+which a later database of the same name does not share.
 """
 
 from __future__ import annotations
@@ -209,7 +212,7 @@ def test_only_member_keeps_its_client_although_its_replica_is_unusable(cause: st
 
 
 def test_waiting_client_is_routed_when_the_start_finds_no_data() -> None:
-    """The start that it waited for will not succeed, while the other members serve."""
+    """The start that it waited for will not succeed, but the other members can serve it."""
     node = member_restarting_after_a_crash()
     node.client_requests()
 
@@ -253,8 +256,9 @@ def test_stalled_member_keeps_its_client_if_no_other_member_is_live() -> None:
 
 
 def test_member_that_has_recovered_serves_the_client_that_waited_for_the_others() -> None:
-    """The client came while the local disk failed, and waits for the others to wake. Any record
-    has it retried, even one that still says ``hibernating``, because this member can serve now."""
+    """The client came while the local disk was failing, so it waits for the others to wake. This
+    member can serve by now, so the next record makes it retry the request, even if that record
+    still says ``hibernating``."""
     node = waking_member("p2")
     node.rqlited_exits("disk")
     node.client_requests()
@@ -471,7 +475,8 @@ def test_P34_P35_copy_that_matches_the_seal_is_read_once_a_majority_confirms_the
     ids=["later sleep", "later index"],
 )
 def test_P34_copy_that_differs_from_the_recorded_seal_is_not_read(seal: Seal) -> None:
-    """This member has stopped in ``SLEEP_EPOCH`` at index 9, so its file may lack writes."""
+    """This member has stopped in ``SLEEP_EPOCH`` at index 9. The seal is of a later sleep or index,
+    so its file may lack writes."""
     node = stopping_member()
     node.rqlited_exits("stopped")
     node.receive(ms.RecordUpdate(record_from_p1(epoch=seal.epoch, seal=seal)), sender="p1")
@@ -543,7 +548,8 @@ def test_P35_request_for_confirmation_names_the_epoch_of_the_seal_and_the_member
 
 
 def test_P35_member_confirms_a_sleep_only_until_it_promises_a_higher_epoch() -> None:
-    """Each start fences a higher epoch first, so such a promise may mean that there were writes."""
+    """A member raises its promise before each start, so a higher promise may mean that there were
+    writes since the seal."""
     node = sealed_member()
     request = ms.CurrentRequest(DATABASE, number=1, epoch=EPOCH, stamp=node.record.stamp)
 
@@ -612,7 +618,8 @@ def test_R39_frequent_reads_wake_the_database_in_the_background() -> None:
 
 
 def test_R39_frequent_reads_wake_nothing_on_a_node_without_a_free_slot() -> None:
-    """No client waits for a background wake, so it must not evict another database."""
+    """``SealedReadServed`` reports frequent reads, after which a database usually wakes in the
+    background, ``wake_behind`` later. No client waits for that wake, so it must evict nothing."""
     node = sealed_member(wake_behind=SECOND, max_databases=0)
     node.step(ip.SealedReadServed, DATABASE)
 

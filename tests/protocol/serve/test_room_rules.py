@@ -1,8 +1,8 @@
 """Which start goes first, and which database is evicted to free a slot.
 
-The node under test is p3. It is a member of five databases, each with p1 as its leader and p2.
-``blog`` and ``shop`` are awake, while ``users``, ``orders`` and ``notes`` hibernate. A node has
-``max_databases`` *slots* for awake databases, and *evicts* one by sending its members a
+The node under test is usually p3. It has replicas of five databases, whose other members are p2 and
+the leader p1. ``blog`` and ``shop`` are awake, while ``users``, ``orders`` and ``notes`` hibernate.
+A node has ``max_databases`` *slots* for awake databases, and *evicts* one by sending its members a
 ``SleepRequest``. The setting ``starts`` limits how many rqlited processes start at a time.
 
 A start has a client if a local request or another node's ``WakeIntent`` has caused it. It has none
@@ -195,8 +195,8 @@ def test_database_that_never_hibernates_is_not_evicted() -> None:
 
 
 def test_slot_of_a_stopping_database_admits_one_wake() -> None:
-    """That sleep is committed, so the first client can count on the slot. Its start then counts
-    against the next request, although it has not begun."""
+    """The sleep of ``shop`` is committed, so the first client can count on its slot. That client's
+    queued start then occupies the slot, so the second client has to wait."""
     node = full_node_on_which_shop_is_stopping()
 
     first = node.client_requests("users")

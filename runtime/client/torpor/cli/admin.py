@@ -47,7 +47,8 @@ class Admin:
     @cached_property
     def cluster(self) -> Local | Remote:
         """The cluster to which all requests of this command go, as the options and the environment
-        select it. Raises ClickException if the choice is ambiguous."""
+        select it. Raises ClickException if the choice is ambiguous, or if a profile or file that it
+        needs is unusable."""
         return resolve(self.options)
 
     @cached_property

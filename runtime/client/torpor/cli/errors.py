@@ -22,7 +22,8 @@ class NodeRejected(Failed):
 
 
 class Unusable(Failed):
-    """The command cannot use the cluster: it is not clear which one is meant, no node is reachable,
-    or the key is not accepted."""
+    """The command lacks something that it needs in order to begin its work. For example, it is not
+    clear which cluster is meant, no node is reachable, the key or a certificate is not accepted,
+    the saved profiles cannot be read, or the server's package is not installed."""
 
     exit_code = 2

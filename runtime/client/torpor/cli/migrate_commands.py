@@ -1,5 +1,8 @@
 """``torpor migrate``: applies schema migrations to all databases that match a pattern (R95). A
-pattern together with its migrations is called a set."""
+pattern together with its migrations is called a set.
+
+A *push* adds migrations to a set. A *rehearsal* first tries them on each database's data without
+changing it, and the *rollout* then applies them to the databases."""
 
 from __future__ import annotations
 

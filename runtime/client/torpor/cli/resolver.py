@@ -96,7 +96,8 @@ class Remote:
 def resolve(options: Options) -> Local | Remote:
     """Return the cluster that the options, the environment or the defaults select. If there is
     neither a local node nor a current profile, the result is the default data directory, where
-    requests will find no node. Raises ClickException if the choice is ambiguous."""
+    requests will find no node. Raises ClickException if the choice is ambiguous, or if a profile or
+    file that it needs is unusable."""
     key = options.given_key()
     return _from_options(options, key) or _from_environment(key) or _default(key)
 

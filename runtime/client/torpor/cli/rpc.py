@@ -18,8 +18,8 @@ SOCKET: Final = "control.sock"
 
 
 class Rejected(Exception):
-    """The node has rejected a request. The message is one line, and ``problem`` is the error's
-    type, such as ``not-empty``."""
+    """The node has responded with an error, or has closed the connection without a response. The
+    message is one line, and ``problem`` is the error's type, such as ``not-empty``."""
 
     def __init__(self, detail: str, problem: str) -> None:
         super().__init__(detail)
@@ -44,7 +44,7 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
         The result, decoded from JSON.
 
     Raises:
-        Rejected: The node has rejected the request.
+        Rejected: The node has responded with an error, or has ended before it responded.
         Unreachable: No node has responded. A command may have been run all the same.
     """
     return all_pages(partial(exchange, data_dir, do), arguments)

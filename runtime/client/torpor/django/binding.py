@@ -4,8 +4,8 @@ another.
 All tenants have the same alias, the same row ids and the same ``SECRET_KEY``, so Django cannot tell
 their data apart. There are two rules:
 
-- An object in memory remembers its tenant, and raises an error if another is current when it is
-  used. This holds for model instances, QuerySets and sessions.
+- An object in memory is *bound* to its tenant: it remembers that tenant, and raises an error if
+  another is current when it is used. This holds for model instances, QuerySets and sessions.
 - A value that leaves the process has the tenant in its key. This holds for signatures and caches.
 
 Django has a public hook only for routing, so :func:`install` patches everything else. It is called

@@ -28,6 +28,7 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
 
     Raises:
         ValueError: The name is not valid, or does not match ``TORPOR_TENANTS``.
+        ImproperlyConfigured: ``TORPOR_TENANTS`` is not set, or the template does not exist yet.
         torpor.Conflict: The tenant exists.
         torpor.TorporError: Any other failure of the cluster.
     """
@@ -83,9 +84,9 @@ def template_of(connection: Any) -> str:
 
 
 def _connection(using: str) -> Any:
-    """Return the connection of the alias ``using``, after opening a cursor to check that it may be
-    used. A test without a test database still has the real settings, and Django blocks it only at a
-    cursor."""
+    """Return the connection of the alias ``using``, after opening a cursor. That makes Django raise
+    an error in a test that may not use this database. Such a test may still have the production
+    settings, and could otherwise create or drop real tenants."""
     connection = connections[using]
     connection.cursor().close()
     return connection

@@ -30,8 +30,9 @@ from runtime.gateway.routing.executor import Executor
 
 _BACKOFF_S: Final = 0.5
 PASSIVE_S: Final = 5.0
-"""How long :meth:`Runs.read_passively` retries while a database is falling asleep. After that, it
-sends an ordinary read, which wakes the database."""
+"""How long :meth:`Runs.read_passively` retries after the error ``busy``, which it gets for example
+while the database is falling asleep. After that, it sends an ordinary read, which may wake the
+database."""
 _RETRY_S: Final = 0.1
 
 

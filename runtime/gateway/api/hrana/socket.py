@@ -188,7 +188,8 @@ class Socket:
         self._limit = shared.runs.config.body_bytes
         self._token = ""
         self._first: Caller | None = None
-        """The caller that the socket's first ``hello`` message has authenticated."""
+        """The caller that the socket's first ``hello`` message has authenticated. A later ``hello``
+        must have the same application and scope, and sessions stay bound to this credential."""
         self._hello: asyncio.Task[None] | None = None
         self._texts = Texts({})
         self._streams: dict[int, _SocketStream] = {}

@@ -4,6 +4,10 @@ Every request is a batch of steps with conditions. The stream works out which st
 of them succeeded, and sends those as one run. Only after a failure does it evaluate the remaining
 conditions again. So ``BEGIN … COMMIT`` in one batch takes one hop and one Raft entry.
 
+A *run* is a series of statements that go to the database as one request. A *session* is a
+connection on the leader's node, which a stream needs only to keep a transaction or a temporary
+object from one run to the next.
+
 A transaction can be lost: its node dies, it idles for too long, or it has a conflict. The stream
 then stays in a transaction in which every statement fails, until the client ends it. Otherwise the
 remaining statements would commit one by one.
@@ -114,7 +118,8 @@ class Saved(Struct, array_like=True):
     """Why the stream's transaction was rolled back. This stays set until the client ends the
     transaction."""
     has_written: bool = False
-    """Whether the stream has run an INSERT, UPDATE or DELETE."""
+    """Whether the stream has run an INSERT, UPDATE or DELETE. Until it has, functions such as
+    ``last_insert_rowid()`` fail, because the write that the client means was on another stream."""
 
 
 @define

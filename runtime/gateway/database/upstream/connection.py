@@ -33,7 +33,8 @@ that not every stage needs a new handshake."""
 
 
 class NotSent(Exception):
-    """Nothing of the request has reached the other side, because there was no connection."""
+    """Nothing of the request has reached the other side, so it is safe to send it again. For
+    example, no connection could be made in time, or the other side is known to be stalled."""
 
 
 class Broken(Exception):

@@ -4,6 +4,10 @@ names and settings of databases, API keys, limits and credentials.
 Catalogs merge like the directory (:mod:`protocol.wire.records`), in any order. So a part of one is
 a catalog too: a node sends only what has changed, and a reader joins all that it finds. A wake
 or a sleep changes nothing here.
+
+The *directory* is each node's copy of the list of all databases, with a *record* for each. A
+*history* is a database's archived Raft log. The *journal* is the bucket's objects with the newest
+writes and catalog changes.
 """
 
 from __future__ import annotations
@@ -45,9 +49,10 @@ class Database(msgspec.Struct, frozen=True):
     one with the higher attempt keeps it (P15)."""
     expires: int
     start: Position
-    """The first position of the database's newest generation. If its history in the bucket ends
-    before that, a restore of the database may be missing there. It is ``0.0`` for an evicted
-    generation, which adds no new contents."""
+    """The position at which the database's newest Raft group (its generation) begins. If its
+    history in the bucket ends before that, the backup is incomplete. It is ``0.0`` if that
+    generation began only because the database's local files were deleted (an eviction), which adds
+    no new contents."""
     preference: Preference
     bookmarks: tuple[Bookmark, ...]
     record: Record

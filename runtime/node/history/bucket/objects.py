@@ -48,7 +48,7 @@ class Unavailable(BucketError, errors.Unavailable):
 
 
 class Missing(BucketError):
-    """The requested object does not exist in the bucket."""
+    """The requested object does not exist in the bucket, or its database was dropped meanwhile."""
 
 
 class Stored(NamedTuple):

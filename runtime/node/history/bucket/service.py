@@ -3,6 +3,13 @@ erasure and restore tests.
 
 Nothing here is on the path of a write. What fails is repeated, and shown by ``torpor status`` and
 the metrics meanwhile. Methods that others call raise ``HistoryError`` and OSError.
+
+A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
+is a point in that log. A *checkpoint* is a segment with the database's pages at one position. The
+*journal* is the bucket's objects with the newest writes, which may not be in its segments yet. The
+*catalog* has the databases' names and settings, the API keys and the limits. To *evict* a database
+is to delete its local files once the bucket has them. A database's *coordinator* is its live member
+with the lowest peer id.
 """
 
 from __future__ import annotations
@@ -553,7 +560,8 @@ class Bucket(Service):
 
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
         """Download and authenticate every segment that these positions need (H7). An acknowledged
-        put is not enough, because the bucket is about to have the only copy."""
+        put is not enough, because the local files are about to be evicted, and the bucket then has
+        the only copy."""
         listing = self._prefix.listing(history)
         theirs = Timeline(history, listing)
         plans = (theirs.plan(Origin(history, position)) for position in positions)

@@ -6,6 +6,11 @@ resolved to a position here, and checked against the history, before the engine 
 that is not in history changes nothing.
 
 This is also where forks expire, because the engine has no wall clock.
+
+A database's *history* is its archived Raft log. A *position*, such as ``3.1042``, is the number of
+one of its successive Raft groups (a *generation*), and a Raft index in it. A *bookmark* is a name
+for a position. A *fork* is a new database that starts with the contents of another at some
+position.
 """
 
 from __future__ import annotations
@@ -256,7 +261,8 @@ class Past(Service):
     @handles(operations.FORK)
     async def fork(self, arguments: operations.Fork, request: Request) -> operations.Forked:
         """Create a new database from a point in this one's history. The source's members are
-        preferred as the fork's members, since they only need to make hard links."""
+        preferred as the fork's members, since they have the history's files already, and only need
+        to make hard links to them."""
         record = request.record
         scope = request.caller.scope
         if arguments.at != NOW and scope not in ("admin", "operator"):
@@ -344,8 +350,8 @@ class Past(Service):
             heapq.heappush(self._expiries, (record.creation.expires, incarnation))
 
     def _expired(self) -> Iterable[Record]:
-        """Return the next few expired forks that this node should drop, because it is the
-        coordinator among their members."""
+        """Return the next few expired forks that this node should drop, because it has the lowest
+        peer id among their live members."""
         records = self._state.records
         if self._expiries is None:
             self._expiries = []

@@ -139,8 +139,8 @@ class Recovery(Service):
 
     def _lacking_here(self, incarnations: str) -> list[str]:
         """Return those of the space-separated ``incarnations`` for which this node cannot count as
-        a member: it has no replica, or has lost the replica's data or the promises that it made
-        (P62). A syncing node returns none."""
+        a member: it has no replica, or has lost the replica's data or its own stored votes on
+        changes of the database's record (its promises, P62). A syncing node returns none."""
         state = self._state
         lacking = advice.lacking(self._state)
         if state.syncing:

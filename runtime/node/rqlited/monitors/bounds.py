@@ -6,7 +6,8 @@ diverge, whereas a killed process replays its log and misses nothing.
 One transaction can take gigabytes of disk. So when space is short, the processes that took it are
 killed first and their files removed, while the others keep serving. If no process is to blame, all
 replicas of replicated databases are killed before the disk is full
-(:mod:`runtime.common.machine.reserve`).
+(:mod:`runtime.common.machine.reserve`). The *reserve* is the disk space that the node keeps free,
+and there is a *shortage* while less than that is free.
 
 Memory is limited only once a process is ready, since it must be able to replay its log."""
 
@@ -114,9 +115,9 @@ class BoundsMonitor:
             self._on_room(short, spare, stored, exhausted)
 
     def _kill_disk_hogs(self, shortage: str) -> bool:
-        """Kill the processes whose write-ahead log is large enough to have caused the shortage.
-        Returns True if the caller should wait for the space that this frees. A database that needs
-        the reserve is spared, because its restart would only take the same space again."""
+        """Kill each rqlited of a replicated database whose WAL is at least half as large as the
+        reserve. Returns True if the caller should wait for the space that this frees. A database
+        without a healthy majority is spared: it would restart here, and take the space again."""
         hogs = {
             run: taken
             for run in self._supervisor.running()

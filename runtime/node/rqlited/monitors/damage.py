@@ -40,7 +40,8 @@ REBUILD_S: Final = 120.0
 member that it is copied from may be damaged too."""
 MEMORY_S: Final = 3600.0
 """If a replica is found damaged again within this many seconds of a restart for damage, that
-restart has not helped, and the replica is rebuilt from the other members."""
+restart has not helped. The replica is then rebuilt from the other members, provided that there are
+at least two of them, and that :data:`REBUILD_S` allows it."""
 INCOMPARABLE_S: Final = 5.0
 """A replica is restarted if its file could not be compared with its Raft log for this many seconds,
 because it can confirm no write meanwhile. When rqlited itself replaces its files, that takes only

@@ -37,9 +37,9 @@ LONG_ENTRIES: Final = 8_192
 """A snapshot is due after this many log entries. Strong reads add entries too, although they write
 nothing."""
 TOO_LONG: Final = 16
-"""When the log reaches this multiple of ``long_log``, the snapshot no longer waits for sessions
-that read an old state, or for the commit of a staged transaction. A start reads all entries since
-the last snapshot into memory."""
+"""When the WAL or the Raft log is this many times the size at which a snapshot is due, the snapshot
+no longer waits for clients that read an old state, or for a staged transaction's commit. It must
+not wait for ever, because a start reads all entries since the last snapshot into memory."""
 READER_WAIT_S: Final = 4.0
 """The most seconds that each check waits for a moment at which no long read transaction would make
 the snapshot fail."""

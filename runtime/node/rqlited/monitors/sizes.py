@@ -162,9 +162,9 @@ class SizeMonitor:
                 self._record(key, size_bytes)
 
     def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
-        """Return the size in bytes of a replica that is not running. A fork counts at its origin's
-        size from its creation. Otherwise an application could create any number of forks, and then
-        wake them."""
+        """Return the size in bytes of a replica that is not running. A fork (a copy of another
+        database) that has never run counts at the estimated size of what it copies. Otherwise an
+        application could exceed its limit by creating many forks first, and then waking them."""
         estimate = self._origin_size(record)
         return size(files) if estimate is None else estimate
 

@@ -3,6 +3,9 @@
 Conflicts come from what later writes have changed, and never from the present values. A value may
 be the same again because somebody has set it on purpose, and a key may belong to another row.
 
+A *change* is one row that a request has inserted, updated or deleted. Its *mask* is a string with a
+1 for each changed column (:mod:`runtime.sandbox.session.revert.changes`).
+
 A change that is left out stays in the database, as a later write does. So it is added to the later
 changes, and the same rules then find what depends on it.
 """
@@ -178,7 +181,8 @@ def has_any(mask: str, change: str = "") -> str:
 
 
 def _written_later(changes: Changes, row: str, mask: str) -> str:
-    """Return the condition that a later write has changed these columns of a row, or its key."""
+    """Return the SQL condition that a later write has inserted or deleted the row with the alias
+    ``row``, or has updated one of its columns in ``mask``."""
     return (
         f"EXISTS (SELECT 1 FROM {changes.later} l "
         f"WHERE {changes.is_of('l', row)} AND {has_any(mask, 'l')})"

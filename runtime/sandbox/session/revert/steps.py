@@ -1,4 +1,10 @@
-"""Runs the steps of one revert (:mod:`runtime.common.sql.reverts`) on a sandbox's connection."""
+"""Runs the steps of one revert (:mod:`runtime.common.sql.reverts`) on a sandbox's connection.
+
+A *revert* undoes one earlier request, and keeps all later ones. A request's *effect* is the log's
+record of the rows that it has changed. Requests that were committed together form a *batch*, whose
+place in the database's history is its *position*. History has only the states between batches. A
+row has a *conflict* if it cannot be put back, for example because a later request has changed
+it."""
 
 from __future__ import annotations
 
@@ -255,8 +261,9 @@ class Revert:
         return triggers
 
     def _unrecorded(self) -> list[str]:
-        """Return the tables whose changes have to be found by comparing states. The effects of
-        Torpor 0.3.0 have neither row ids nor replaced rows, so they are of no use."""
+        """Return the tables in which the reverted request's changes have to be found by comparing
+        the states before and after it. If Torpor 0.3.0 has recorded the request, these are all of
+        its tables, because that release recorded neither row ids nor replaced rows."""
         return self._effect.unrecorded if self._effect.version else [*self._effect.tables]
 
     def _shadow_tables(self, virtual: str) -> list[Changes]:
@@ -378,7 +385,8 @@ class Revert:
 
     def _forget_statistics(self) -> None:
         """Make the query planner take all tables for large ones, until the schema is loaded again.
-        After an ANALYZE of the emptied tables, it would scan them for each row that is put back."""
+        If the reverted request has emptied a table, and ANALYZE has run since, SQLite would
+        otherwise scan that table for each row that is put back."""
         select = "SELECT name FROM main.sqlite_schema WHERE name GLOB 'sqlite_stat[14]'"
         if names := [name for (name,) in self._db.execute(select)]:
             emptied = "".join(f"DELETE FROM main.{name}; " for name in names)

@@ -1,5 +1,8 @@
 """Undoes the changes of a reverted request that have no conflict. Foreign keys and triggers must be
-off."""
+off.
+
+A *change* is one row that the request has inserted, updated or deleted. The changes are numbered
+rows of temporary tables (:mod:`runtime.sandbox.session.revert.changes`)."""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ The database has the members p1, p2 and p3, and has reached ``EPOCH``. p1 coordi
 Raft group. A node that learns that it has lost an earlier store takes a new store id, and syncs
 again. It lists its databases in ``state.forgotten``, with the epochs that the other members have
 reported so far, and promises nothing for a database that is listed there.
+
+An epoch is like a ballot number of Paxos. To *fence* an epoch is to promise it to nobody
+(``holder=""``). A *candidate* is listed in the record, but has not joined the Raft group yet.
 """
 
 from __future__ import annotations
@@ -82,8 +85,9 @@ def rejection(epoch: int, *, promised: int) -> ms.PromiseResponse:
 def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_lost_store(
     remembered: int, promised: int, lost: bool
 ) -> None:
-    """A store remembers only its last processes, so an old one may be missing from a full trail.
-    That is no explanation if the trail has room, or the process promised more than the store."""
+    """The *trail* lists the last processes that ran on a store. A peer may remember one that has
+    dropped out of a full trail. But if the trail has room, or that process made more promises than
+    this store has counted, it must have run on another store, which is lost."""
     # The boot adds the last process to the stored trail.
     trail = tuple(rows.ProcessMark(str(number), promised=0) for number in range(remembered - 1))
     node = syncing_node(identity_row("p1", trail=trail, promised=7))
@@ -95,7 +99,8 @@ def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_lost_store(
 
 
 def test_P62_loss_of_the_store_fences_the_promise_and_discards_the_sync() -> None:
-    """The holder of the promise may have lost it since, and a new store has to sync anew."""
+    """The lost store may have promised a higher epoch, so no coordinator may rely on the promise
+    that this one has. The directories that were merged before must be merged again."""
     node = serving_member("p3")
 
     effects = node.receive(STORE_WAS_LOST, sender="p4")
@@ -195,7 +200,8 @@ def test_P62_member_that_has_only_the_record_reports_no_promises() -> None:
 
 
 def test_P62_member_fences_the_highest_epoch_that_the_other_members_report() -> None:
-    """A coordinator promises an epoch to itself first, so no lost promise is above all reports."""
+    """A coordinator promises an epoch to itself first. So whichever epoch p3 has promised and
+    forgotten, its coordinator reports one that is at least as high."""
     node = member_that_has_lost_its_promises()
 
     node.receive(highest_promise(epoch=9), sender="p1")
@@ -277,8 +283,8 @@ def test_P6_P62_candidate_promises_nothing_even_when_all_members_have_reported()
 def test_P6_P62_member_without_data_recovers_its_promises_unless_it_awaits_a_join_order(
     join: int, recovers: bool
 ) -> None:
-    """If the record has a join stamp under which p3 has begun no copy, p3 is like a candidate. It
-    does not count before it is ordered to join."""
+    """``join`` is the epoch in which a later member was admitted. If p3 was admitted so, but has
+    not begun to copy the data, it promises nothing until the leader orders it to join."""
     node = ready_node("p3")
     members = (member("p1"), member("p2"), member("p3", join=join))
     node.receive(ms.RecordUpdate(evolve(record(phase="active"), members=members)), sender="p1")
