@@ -27,6 +27,7 @@ import structlog
 import trio
 
 from protocol.inputs import Stopping
+from runtime.common.machine import heap
 from runtime.common.machine.directories import write_atomic
 from runtime.common.settings.kinds import Address
 from runtime.node import rolled_back, systemd
@@ -40,6 +41,8 @@ from runtime.node.workers.workers import NotRestarted
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's
 pid, peer id, gateway address and own addresses."""
+RELEASE_INTERVAL: Final = 60.0
+"""The seconds after which the node returns its unused memory to the kernel again."""
 PREPARATION: Final = 10.0
 """The most seconds for which a stopping node keeps serving, while it hands its Raft leaderships to
 other nodes. The handovers take less time than this, unless the disk hangs."""
@@ -164,6 +167,7 @@ async def _serve(prerequisites: Prerequisites, parts: Parts, stop: Stop) -> None
         await control.start(parts.control.run)
         for service in parts.node.services:
             control.start_soon(service.run)
+        control.start_soon(_release_memory)
         announcing = trio.CancelScope()
         control.start_soon(_announce, prerequisites, parts, serving, announcing)
         stop.hung_up = lambda: control.start_soon(_restart_workers, parts)
@@ -181,6 +185,12 @@ async def _serve(prerequisites: Prerequisites, parts: Parts, stop: Stop) -> None
                     await service.flush()
         control.cancel_scope.cancel()
     status.unlink(missing_ok=True)
+
+
+async def _release_memory() -> None:
+    while True:
+        await trio.sleep(RELEASE_INTERVAL)
+        heap.release_free_pages()
 
 
 async def _prepare_exit(parts: Parts, stop: Stop) -> None:

@@ -1,4 +1,4 @@
-"""A node has one malloc arena, however it is started."""
+"""A node has one malloc arena, however it is started, and can return its unused pages."""
 
 from __future__ import annotations
 
@@ -42,6 +42,24 @@ def test_thread_of_an_ordinary_process_gets_an_arena() -> None:
     )
     maps = subprocess.check_output([sys.executable, "-c", program], env={}, text=True)
     assert extra_arenas(maps) == (1 if platform.libc_ver()[0] == "glibc" else 0)
+
+
+FRAGMENTED_HEAP = """
+import psutil
+from runtime.common.machine import heap
+
+buffers = [b"x" * (64 << 10) for _ in range(1000)]
+kept = buffers[::50] + buffers[-1:]
+del buffers
+before = psutil.Process().memory_info().rss
+heap.release_free_pages()
+print(before - psutil.Process().memory_info().rss)
+"""
+
+
+def test_buffers_that_were_freed_between_live_objects_are_returned_to_the_kernel() -> None:
+    released = int(subprocess.check_output([sys.executable, "-c", FRAGMENTED_HEAP]))
+    assert released > 50 << 20 or platform.libc_ver()[0] != "glibc"
 
 
 @pytest.mark.real

@@ -1,4 +1,4 @@
-"""Configures the C library's allocator."""
+"""Keeps the C library's allocator from holding memory that the process does not use."""
 
 from __future__ import annotations
 
@@ -18,3 +18,14 @@ def use_one_arena() -> None:
     """
     if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
         mallopt(_M_ARENA_MAX, 1)
+
+
+def release_free_pages() -> None:
+    """Return the unused pages of the heap to the kernel, which takes about a millisecond.
+
+    By itself, glibc only shortens the heap at its end. One small object there keeps all the buffers
+    that were freed below it, so the process would grow with each new peak of its load, and never
+    shrink. musl has no ``malloc_trim``, and needs none.
+    """
+    if (malloc_trim := getattr(ctypes.CDLL(None), "malloc_trim", None)) is not None:
+        malloc_trim(0)
