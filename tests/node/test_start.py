@@ -359,7 +359,7 @@ async def test_P60_interrupted_founding_can_be_repeated(tmp_path: Path) -> None:
     config = write_settings(tmp_path / "node.yaml", sections(tmp_path, {}))
     (tmp_path / "data").mkdir()
     Store(tmp_path / "data", create=True).close()  # all that was done before the crash
-    refused(node(config), "cut off", "torpor init")
+    refused(node(config), "interrupted", "torpor init")
     async with spawned(config, "--found", data=tmp_path / "data") as running:
         assert running.status()["pid"] == running.pid
 
