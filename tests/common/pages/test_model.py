@@ -42,14 +42,8 @@ MISTAKES = {
     "keys with gaps are taken for consecutive ones": Mistake(
         outer, " - self._first == self._count - 1:", " - self._first >= self._count - 1:"
     ),
-    "interior pages outlive their state": Mistake(
-        outer,
-        "self._interior, self._parent, self._parents = {}, ",
-        "self._parent, self._parents = ",
-    ),
-    "guessed parents outlive their state": Mistake(
-        outer, "self._parent, self._parents = {}, None, {}", "self._parent = {}, None"
-    ),
+    "interior pages outlive their state": Mistake(outer, "self._interior = {}", "pass"),
+    "guessed parents outlive their state": Mistake(outer, "self._parents = {}", "pass"),
     "guessed leaf is not verified": Mistake(outer, "== leaf[_ROW_CHECKSUM]:", "or True:"),
     "key of a leaf is not compared": Mistake(outer, "if key != number:", "if False:"),
     "checksum is not verified": Mistake(outer, "row[:USABLE]) != row[USABLE:]", "b'') is None"),
@@ -71,7 +65,7 @@ MISTAKES = {
         wal_view, 'self._ahead, self._counter = (0, b""), ', "self._counter = "
     ),
     "frames outlive their log": Mistake(
-        wal_view, "self._frames, self._newest = salt, 0, {}", "self._frames = salt, 0"
+        wal_view, "self._frames = 0\n            self._newest = {}", "self._frames = 0"
     ),
     "cache is kept for any head": Mistake(inner, " and self._cached[0] == head", ""),
     "cache is kept after a read": Mistake(inner, "self._cached = None  # SQLite", "pass  # SQLite"),
