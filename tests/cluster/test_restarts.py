@@ -154,7 +154,7 @@ async def test_R61_survivor_of_two_nodes_rejects_requests_and_explains_the_missi
         await until_named(left, "node0", "node1")
         await until_down(left, lost)
         said = await torpor(left, "status")
-        assert "Only 1 of 2 nodes are up, 2 are needed. Nothing is created or replaced" in said
+        assert "Only 1 of 2 nodes are up, 2 are needed. No database can be created" in said
         assert f"! {lost.directory.name} is down since " in said
         assert "1 database has 1 of 2 replicas and no quorum." in said
         for what, sql in (("query", "SELECT n FROM t"), ("exec", "INSERT INTO t VALUES (8)")):
