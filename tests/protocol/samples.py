@@ -53,6 +53,13 @@ def record(
     return evolve(Record(creation, version, phase, tuple(listed), Stamp(1, 3, 1)), **fields)
 
 
+def record_from_p1(**fields: Any) -> Record:
+    """Return a record that p1 has written. The sample record names p2 as its writer, so p2 would
+    take a newer one for proof that its own store was rolled back."""
+    sample = record(**fields)
+    return evolve(sample, version=sample.version._replace(writer=store_id("p1")))
+
+
 def member_rows(stored: Record) -> tuple[Any, ...]:
     """Return the rows of a member that has this record, and has promised its epoch to p2."""
     return (

@@ -368,8 +368,8 @@ class Directories:
         return target
 
     def aside(self, incarnation: str = "*") -> list[Aside]:
-        """Return the replicas that :meth:`set_aside` has moved, for one incarnation or by default
-        for all databases."""
+        """Return the replicas that :meth:`set_aside` has moved. If an incarnation is given, only
+        its replicas are returned."""
         return [
             Aside(ReplicaFiles(path.name, path.parents[2].name, path), int(since))
             for path in matching(self.histories, f"{incarnation}/{_ASIDE}/*/*")

@@ -25,7 +25,16 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Record, Seal, Stamp, initial_record
 from tests.protocol.driver import WORKER, ScriptedNode
-from tests.protocol.samples import DATABASE, EPOCH, MEMBERS, member, member_rows, record, store_id
+from tests.protocol.samples import (
+    DATABASE,
+    EPOCH,
+    MEMBERS,
+    member,
+    member_rows,
+    record,
+    record_from_p1,
+    store_id,
+)
 from tests.protocol.states import (
     SLEEP_EPOCH,
     hibernating_member,
@@ -38,13 +47,6 @@ from tests.protocol.states import (
 
 DEADLINE = 20 * SECOND
 """A value of the setting ``wake_deadline`` that differs from the default."""
-
-
-def record_from_p1(**fields: Any) -> Record:
-    """Return a record that p1 has written. The sample record names p2 as its writer, so p2 would
-    take a newer one for proof that its own store was rolled back."""
-    sample = record(**fields)
-    return evolve(sample, version=sample.version._replace(writer=store_id("p1")))
 
 
 def record_that_admits_p2(

@@ -25,7 +25,15 @@ from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Record, Seal, Stamp, initial_record
 from tests.protocol.driver import WORKER, Output, ScriptedNode
-from tests.protocol.samples import DATABASE, EPOCH, MEMBERS, member, record, store_id
+from tests.protocol.samples import (
+    DATABASE,
+    EPOCH,
+    MEMBERS,
+    member,
+    record,
+    record_from_p1,
+    store_id,
+)
 from tests.protocol.states import (
     SLEEP_EPOCH,
     draining_member,
@@ -37,13 +45,6 @@ from tests.protocol.states import (
 )
 
 SECOND_WORKER = 2
-
-
-def record_from_p1(**fields: Any) -> Record:
-    """Return a record that p1 has written. The sample record names p2 as its writer, so p2 would
-    take a newer one for proof that its own store was rolled back."""
-    sample = record(**fields)
-    return evolve(sample, version=sample.version._replace(writer=store_id("p1")))
 
 
 def stopping_member() -> ScriptedNode:
