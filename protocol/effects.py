@@ -279,8 +279,8 @@ class CheckFollowers:
 @frozen
 class StepDown:
     """Make the local rqlited give up its leadership: it becomes a follower without a leader, in the
-    next Raft term. Its pending writes end with an unknown outcome. → LeaderChanged, unless that
-    fails."""
+    next Raft term. Its pending writes end with an unknown outcome. An rqlited that no longer leads
+    is left alone. → LeaderChanged, unless that fails."""
 
     incarnation: str
     run: int

@@ -204,6 +204,11 @@ class Rqlited(Member):
             self.group.adopt_term(self, self.group.term_of(self) + 1)
             self.group.disturbed()
 
+    def step_down(self) -> None:
+        """Raise the term, but only if this member still leads."""
+        if self.leader:
+            self.raise_term()
+
     def follow(self) -> None:
         group = self.groups.of(self.directory)
         if group is not None and group.leader is not None:

@@ -165,7 +165,7 @@ class Pauses:
 
     def step_down(self, rqlited: Rqlited) -> None:
         rqlited.use()
-        rqlited.after(timings.HANDSHAKE, rqlited.raise_term)
+        rqlited.after(timings.HANDSHAKE, rqlited.step_down)
 
     def depose(self, action: effects.Depose, rqlited: Rqlited) -> None:
         self._after_handshake(self._depose, action, rqlited)

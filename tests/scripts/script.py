@@ -11,7 +11,8 @@ real process, so that the two lists can be compared.
 The scripts in ``group/`` are for the members a, b and c of one Raft group. Its timers never expire.
 
     start a bootstrap|join|restart → up, once Raft runs in it      stop a → the cause
-    call a: a campaign, as a node starts it; call a bare: only TimeoutNow; demote a: its next term → nothing to see
+    call a: a campaign, as a node starts it; call a bare: only TimeoutNow → nothing to see
+    raise a: a begins its next term; demote a: the same, but only if it leads → nothing to see
     leader → the new one, once all follow it     leader soon → the one after half a second | none
     write N → acknowledged                       read → the rows, in order
     submit N: a write begins → nothing to see    answer → acknowledged | unknown;  answer soon → waiting, too

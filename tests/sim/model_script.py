@@ -197,6 +197,10 @@ class GroupStage:
         return ""
 
     def _demote(self, name: str) -> str:
+        self.running[name].step_down()
+        return ""
+
+    def _raise(self, name: str) -> str:
         self.running[name].raise_term()
         return ""
 

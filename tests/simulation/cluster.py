@@ -676,7 +676,11 @@ class RaftSupervisor(Supervisor):
         await trio.sleep(0.002)
         return any(run.process.member_at(address) for address in addresses)
 
-    async def step_down(self, run: Run, within: float) -> bool:
+    async def step_down(self, run: Run, within: float) -> None:
+        if run.process.leader is run.process:
+            await self._raise_term(run)
+
+    async def _raise_term(self, run: Run) -> bool:
         with run.usage.request(changes=True), suppress(Failed):
             await trio.sleep(0.002)
             await run.process.running()
@@ -719,7 +723,7 @@ class RaftSupervisor(Supervisor):
         for member in members:
             with member.relayed():
                 member.step_down()
-        return await self.step_down(run, within)
+        return await self._raise_term(run)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

@@ -179,10 +179,15 @@ async def _term_and_index(stream: Stream) -> tuple[int, int]:
 
 async def _raise_term(stream: Stream) -> None:
     """Make the member at the other end of ``stream`` advance to its next term, as a follower
-    without a leader. This sends a ``RequestVote`` with an empty log: the member adopts its term,
-    but refuses the vote."""
+    without a leader."""
     term, _ = await _term_and_index(stream)
-    await _rpc(stream, _REQUEST_VOTE, Term=term + 1, LeadershipTransfer=True)
+    await _announce_term(stream, term + 1)
+
+
+async def _announce_term(stream: Stream, term: int) -> None:
+    """Send a ``RequestVote`` for ``term`` with an empty log. The member at the other end of
+    ``stream`` refuses the vote, but adopts the term if that is later than its own."""
+    await _rpc(stream, _REQUEST_VOTE, Term=term, LeadershipTransfer=True)
 
 
 async def responds(
@@ -253,7 +258,22 @@ async def have_voted(run: Run, addresses: Sequence[str]) -> bool:
     return False
 
 
-async def step_down(run: Run, within: float = _RESPONSE_TIMEOUT, address: str = "") -> bool:
+async def step_down(run: Run, within: float = _RESPONSE_TIMEOUT) -> None:
+    """If this run's rqlited still leads, make it a follower without a leader in its next term
+    (:class:`protocol.effects.StepDown`). Gives up after ``within`` seconds.
+
+    A deposed leader may learn of its successor at any moment, and raising its term after that would
+    depose the successor too. So the term is read before the leadership is checked: a member that
+    has reached the next term since then ignores the ``RequestVote``."""
+    address = _own_address(run)
+    with trio.move_on_after(within), suppress(*_CONNECTION_ERRORS), run.usage.request(changes=True):
+        async with _connected(run, address, _RAFT) as stream:
+            term, _ = await _term_and_index(stream)
+            if await _leads(run, address):
+                await _announce_term(stream, term + 1)
+
+
+async def raise_term(run: Run, within: float = _RESPONSE_TIMEOUT, address: str = "") -> bool:
     """Make the member at this Raft address, by default the run's own rqlited, a follower without a
     leader in its next term. Returns whether it has confirmed that within ``within`` seconds."""
     with trio.move_on_after(within), suppress(*_CONNECTION_ERRORS), run.usage.request(changes=True):
@@ -279,8 +299,8 @@ async def depose(run: Run, addresses: Sequence[str], needed: int, within: float)
                 nursery.start_soon(check, address)
     if len(leads) < needed or any(leads.values()) or run.leader == run.spec.node_id:
         return False
-    stepped_down = [address for address in leads if await step_down(run, within, address)]
-    return len(stepped_down) >= needed and await step_down(run, within)
+    raised = [address for address in leads if await raise_term(run, within, address)]
+    return len(raised) >= needed and await raise_term(run, within)
 
 
 async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:

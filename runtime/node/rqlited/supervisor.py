@@ -286,8 +286,8 @@ class Supervisor:
     ) -> tuple[FollowerState, ...]:
         return await raft.check_followers(run, addresses, within)
 
-    async def step_down(self, run: Run, within: float) -> bool:
-        return await raft.step_down(run, within)
+    async def step_down(self, run: Run, within: float) -> None:
+        await raft.step_down(run, within)
 
     async def depose(
         self, run: Run, addresses: tuple[str, ...], needed: int, within: float

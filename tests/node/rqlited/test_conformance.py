@@ -175,7 +175,11 @@ class RealGroup:
         return ""
 
     async def _demote(self, name: str) -> str:
-        assert await raft.step_down(self._process(name))
+        await raft.step_down(self._process(name))
+        return ""
+
+    async def _raise(self, name: str) -> str:
+        assert await raft.raise_term(self._process(name))
         return ""
 
     def _term(self) -> int:

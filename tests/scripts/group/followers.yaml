@@ -19,5 +19,5 @@ steps:
   - [pause b, ""]
   - [check a b, unreachable]
   - [resume b, ""]
-  - [demote c, ""]
+  - [raise c, ""]
   - [check b c, later term]

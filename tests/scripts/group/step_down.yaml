@@ -2,7 +2,7 @@ title: A leader without a majority leads until it is made to step down
 story: |
   Only a leader confirms that it leads, and it does so even without a majority. It then holds a
   write for as long as it takes. When its term is raised, it fails that write, whose outcome is
-  unknown.
+  unknown. A request to step down that reaches a follower does not disturb the leader.
 steps:
   - [start a bootstrap, up]
   - [call a, ""]
@@ -12,6 +12,8 @@ steps:
   - [write 1, acknowledged]
   - [confirm b a, "yes"]
   - [confirm a b, "no"]
+  - [demote b, ""]
+  - [leader soon, a]
   - [stop b, stopped]
   - [stop c, stopped]
   - [submit 2, ""]

@@ -98,7 +98,7 @@ class ReplicationMonitor:
             if (seconds := now - stall.behind_since) >= STUCK_AFTER_S + run.snapshot_extra_s:
                 because = f"its leader has sent it no entries for {seconds:.0f} s"
                 log.warning("follower stuck", database=run.files.name, because=because)
-                stall.has_ended_term = await raft.step_down(run)
+                stall.has_ended_term = await raft.raise_term(run)
 
 
 def _may_be_behind(run: Run) -> bool:
