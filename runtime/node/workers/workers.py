@@ -179,7 +179,8 @@ class GatewayHost:
     served: Callable[[Served], None] = lambda _: None
     """Is called with each worker's reports of the requests that it has served."""
     lease: Callable[[], Lease] = Lease
-    """Returns the frame that renews a worker's lease."""
+    """Returns the frame that renews a worker's lease, which tells the worker that its node is alive
+    and that it may go on serving."""
     managed: Callable[[Operate | Abandoned | Audited], None] = lambda _: None
     """Is called with the frames for the management API: a request, the notice that its client has
     abandoned it, or an entry for the audit log."""

@@ -124,7 +124,8 @@ def test_P54_member_without_data_responds_to_a_commit_only_with_its_status() -> 
 
 
 def test_P33_member_whose_rqlited_is_stopping_responds_to_a_commit_only_with_its_status() -> None:
-    """It does not serve, so it has no reason to wake the others."""
+    """A member with clients would wake the others, because it needs them for a quorum. This one is
+    restarting its rqlited to replay its log, and serves nobody meanwhile."""
     node = idle_member_whose_rqlited_is_stopping("p2")
 
     effects = node.receive(ms.SleepCommit(DATABASE, SLEEP_EPOCH, INDEX), sender="p1")
