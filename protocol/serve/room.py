@@ -47,10 +47,21 @@ def _new_entry(turn: Turn, app: str, name: str, shortage: Shortage) -> RoomWait:
     """Return the queue entry of a new request, with its deadline. The deadline is shorter in an
     overload, where a long wait would make every response late without serving more of them."""
     longest = turn.state.config.room_deadline
-    if _is_standing(turn, app) and (shortage == "busy" or turn.state.lag >= limits.LAG):
+    if _is_standing(turn, app) and (shortage == "busy" or _lacks_cpu_time(turn.state, app)):
         deadline = turn.now + min(longest, limits.STANDING_WAIT)
         return RoomWait(app, name, turn.now, deadline, in_overload=True)
     return RoomWait(app, name, turn.now, turn.now + longest)
+
+
+def _lacks_cpu_time(state: NodeState, app: str) -> bool:
+    """Return whether this node's lag shows that the requests of ``app`` wait for CPU time, and not
+    only for a slot.
+
+    The pauses between starts keep the lag of an overloaded node near ``LAG``, so it is often just
+    below. Once the queue has shown an overload, any lag that reduces the number of starts counts.
+    Otherwise many requests would get the long deadline, and their backlog would outlast the load."""
+    was_overloaded = any(wait.in_overload for wait in _queued(state, app))
+    return state.lag >= (limits.LAG_STEP if was_overloaded else limits.LAG)
 
 
 def _is_standing(turn: Turn, app: str) -> bool:

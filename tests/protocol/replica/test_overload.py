@@ -160,6 +160,30 @@ def test_full_node_in_an_overload_rejects_with_busy() -> None:
     assert solo.answers[request].problem == "busy"
 
 
+@pytest.mark.parametrize(
+    ("lag_us", "is_rejected"), [(limits.LAG - MILLISECOND, True), (limits.LAG_STEP - 1, False)]
+)
+def test_overload_of_a_full_node_lasts_until_its_lag_is_gone(
+    lag_us: int, *, is_rejected: bool
+) -> None:
+    """An overloaded node keeps its lag near ``LAG``. If each dip gave requests the long deadline,
+    later ones would fail behind that backlog after the load had fallen. A node without lag only
+    lacks a slot, for which requests wait as usual."""
+    solo = Solo(Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=TIMEOUT))
+    solo.query("awake")
+    solo.used(in_flight=1)
+    for number in range(limits.STANDING_LENGTH):
+        solo.query(f"d{number}")
+    wait_with_lag(solo, limits.BURST + SECOND)
+    solo.query("overloaded")
+    solo.node.state.lag = lag_us  # No sequence of delays gives exactly this average.
+
+    request = solo.query("late")
+    solo.wait(limits.STANDING_WAIT + SECOND)
+
+    assert (request in solo.answers) == is_rejected
+
+
 def test_vetoed_eviction_turns_to_another_database_at_once() -> None:
     solo = Solo(Config("p1", replication_factor=1, max_databases=2, hibernation_timeout=TIMEOUT))
     for name in ("first", "second"):
