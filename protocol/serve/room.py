@@ -59,7 +59,8 @@ def _lacks_cpu_time(state: NodeState, app: str) -> bool:
 
     The pauses between starts keep the lag of an overloaded node near ``LAG``, so it is often just
     below. Once the queue has shown an overload, any lag that reduces the number of starts counts.
-    Otherwise many requests would get the long deadline, and their backlog would outlast the load."""
+    Otherwise many requests would get the long deadline, and their backlog would outlast the
+    load."""
     was_overloaded = any(wait.in_overload for wait in _queued(state, app))
     return state.lag >= (limits.LAG_STEP if was_overloaded else limits.LAG)
 
