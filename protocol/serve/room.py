@@ -47,30 +47,25 @@ def _new_entry(turn: Turn, app: str, name: str, shortage: Shortage) -> RoomWait:
     """Return the queue entry of a new request, with its deadline. The deadline is shorter in an
     overload, where a long wait would make every response late without serving more of them."""
     longest = turn.state.config.room_deadline
-    if _is_standing(turn, app) and (shortage == "busy" or _lacks_cpu_time(turn.state, app)):
+    if _shows_overload(turn, app, shortage):
         deadline = turn.now + min(longest, limits.STANDING_WAIT)
         return RoomWait(app, name, turn.now, deadline, in_overload=True)
     return RoomWait(app, name, turn.now, turn.now + longest)
 
 
-def _lacks_cpu_time(state: NodeState, app: str) -> bool:
-    """Return whether this node's lag shows that the requests of ``app`` wait for CPU time, and not
-    only for a slot.
-
-    The pauses between starts keep the lag of an overloaded node near ``LAG``, so it is often just
-    below. Once the queue has shown an overload, any lag that reduces the number of starts counts.
-    Otherwise many requests would get the long deadline, and their backlog would outlast the
-    load."""
-    was_overloaded = any(wait.in_overload for wait in _queued(state, app))
-    return state.lag >= (limits.LAG_STEP if was_overloaded else limits.LAG)
-
-
-def _is_standing(turn: Turn, app: str) -> bool:
-    """Return whether this application's queue shows an overload, and not just a burst."""
+def _shows_overload(turn: Turn, app: str, shortage: Shortage) -> bool:
+    """Return whether this application's queue shows an overload: it is standing, and its requests
+    wait for CPU time, and not only for a slot."""
     queued = _queued(turn.state, app)
     waited = max((turn.now - wait.since for wait in queued), default=0)
-    was_standing = any(wait.in_overload for wait in queued)
-    return congestion.is_standing(len(queued), waited, was_standing=was_standing)
+    was_overloaded = any(wait.in_overload for wait in queued)
+    if not congestion.is_standing(len(queued), waited, was_standing=was_overloaded):
+        return False
+    # The pauses between starts keep the lag of an overloaded node near ``LAG``, so it is often just
+    # below. Once the queue has shown an overload, any lag that reduces the number of starts counts.
+    # Otherwise many requests would get the long deadline, and their backlog would outlast the load.
+    threshold = limits.LAG_STEP if was_overloaded else limits.LAG
+    return shortage == "busy" or turn.state.lag >= threshold
 
 
 def reject(turn: Turn, request: int, entry: RoomWait) -> None:

@@ -147,14 +147,21 @@ def test_steady_overload_never_passes_for_a_new_burst() -> None:
     assert max(oldest[-5:]) < limits.STANDING_WAIT
 
 
-def test_full_node_in_an_overload_rejects_with_busy() -> None:
-    """A worker would repeat a request that got ``max-databases`` so early."""
+def full_node_with_a_standing_queue() -> Solo:
+    """Return a lagging node whose only slot is in use, and for which other databases have waited
+    longer than a burst would."""
     solo = Solo(Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=TIMEOUT))
     solo.query("awake")
     solo.used(in_flight=1)
     for number in range(limits.STANDING_LENGTH):
         solo.query(f"d{number}")
     wait_with_lag(solo, limits.BURST + SECOND)
+    return solo
+
+
+def test_full_node_in_an_overload_rejects_with_busy() -> None:
+    """A worker would repeat a request that got ``max-databases`` so early."""
+    solo = full_node_with_a_standing_queue()
     request = solo.query("late")
     wait_with_lag(solo, limits.STANDING_WAIT + SECOND)
     assert solo.answers[request].problem == "busy"
@@ -169,12 +176,7 @@ def test_overload_of_a_full_node_lasts_until_its_lag_is_gone(
     """An overloaded node keeps its lag near ``LAG``. If each dip gave requests the long deadline,
     later ones would fail behind that backlog after the load had fallen. A node without lag only
     lacks a slot, for which requests wait as usual."""
-    solo = Solo(Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=TIMEOUT))
-    solo.query("awake")
-    solo.used(in_flight=1)
-    for number in range(limits.STANDING_LENGTH):
-        solo.query(f"d{number}")
-    wait_with_lag(solo, limits.BURST + SECOND)
+    solo = full_node_with_a_standing_queue()
     solo.query("overloaded")
     solo.node.state.lag = lag_us  # No sequence of delays gives exactly this average.
 
