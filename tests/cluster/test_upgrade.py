@@ -1,4 +1,4 @@
-"""Rolling upgrades of real nodes: from the code of 0.5.0 to this tree, and from this tree to a
+"""Rolling upgrades of real nodes: from the code of 0.6.0 to this tree, and from this tree to a
 release that changes a message and a stored row."""
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
-PREVIOUS: Final = "0.5.0"
-PREVIOUS_COMMIT: Final = "3639f7fd43b24c26133ab9cd7e82d96ca81c555a"
+PREVIOUS: Final = "0.6.0"
+PREVIOUS_COMMIT: Final = "24e5eeeb0ad8e85c3d5ced7b53898ed266f81500"
 
 
 @define
