@@ -63,6 +63,7 @@ gateway:
   max_result: 32MiB
   max_session_memory: 1GiB      # memory for the statements and sessions of one database in one worker; a write spills to the disk
   max_statements: 1000          # the most statements in a transaction
+  double_quoted_strings: false  # whether "name" is a string if no column has that name, as in SQLite
   max_requests_per_second: 0    # the most requests per second that each worker accepts from one key; 0 = no limit
   max_concurrent_requests: 0    # the most concurrent requests that each worker accepts from one key; 0 = no limit
   max_in_flight: 4000           # the most concurrent requests in one worker

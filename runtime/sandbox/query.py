@@ -35,9 +35,9 @@ class _Connection(MigratingConnection):
     """For each column of the last statement: its name and type, and the database, table and column
     that it comes from. The last three are None for an expression."""
 
-    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+    def _on_prepared(self, cursor: Any, sql: str, _args: Any) -> bool:
         self._origins = cursor.description_full
-        return super()._on_prepared(cursor, _sql, _args)
+        return super()._on_prepared(cursor, sql, _args)
 
     def collations(self) -> list[str]:
         """Return the declared collation of each column of the last statement, in lower case."""
@@ -82,7 +82,6 @@ def _run(
 def _result(connection: _Connection, sql: str, query: Query) -> bytes:
     """Run the SELECT of a query, and return :attr:`QueryFinding.result`. Raises :class:`Failed`
     and :class:`NeedsLock`."""
-    _check_quoted_names(connection, sql)
     statement = Statement(sql, "select", _arguments(query.args))
     form = Form(rows=True, big_integers_as_text=query.big_integers_as_text)
     _, _, rows = connection.run(statement, form, sys.maxsize, query.result_bytes)
@@ -90,26 +89,6 @@ def _result(connection: _Connection, sql: str, query: Query) -> bytes:
     if len(result) > query.result_bytes:
         raise Failed("too-large", "the result is too large with its columns", limit="result")
     return result
-
-
-def _check_quoted_names(connection: _Connection, sql: str) -> None:
-    """Raise :class:`Failed` if a name in double quotes is not a column.
-
-    SQLite reads such a name as a string, so ``sum("amount")`` would be 0 for a database that lacks
-    the column. The option that switches this off would also break the database's views that rely
-    on it. So the query is compiled with its names in backticks, which never make a string. It is
-    not run in that form, because the names of its columns would change."""
-    if '"' not in sql:
-        return
-    parts: list[str] = []
-    copied = 0
-    for start, end in lexer.spans(sql):
-        if sql[start] == '"':
-            name = lexer.unquoted(sql[start:end]).replace("`", "``")
-            parts += [sql[copied:start], f" `{name}` "]
-            copied = end
-    parts.append(sql[copied:])
-    connection.run(Statement("".join(parts), lexer.DESCRIBE), Form(), 0, 0)
 
 
 def _arguments(encoded: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:

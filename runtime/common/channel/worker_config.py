@@ -84,6 +84,8 @@ class WorkerConfig:
     """The memory limit of one sandbox, which is a process that runs a tenant's SQL."""
     database_bytes: int = 0
     """The size beyond which no statement may grow a database; 0 means no limit."""
+    double_quoted_strings: bool = False
+    """See :attr:`Limits.double_quoted_strings`."""
     lease_s: float = 5.0
     """A worker without a frame from its node for this long rejects requests until the next one."""
     identity: str = ""
@@ -137,7 +139,8 @@ class WorkerConfig:
     def of_sessions(self) -> Limits:
         """The limits of every sandbox that runs SQL."""
         sizes = self.result_bytes, self.session_bytes, self.database_bytes
-        return Limits(self.rows, *sizes, self.scratch, self.keep_free, self.largest_incremental)
+        files = self.scratch, self.keep_free, self.largest_incremental
+        return Limits(self.rows, *sizes, *files, self.double_quoted_strings)
 
     @property
     def requests(self) -> int:

@@ -29,6 +29,8 @@ class Limits(Struct, frozen=True):
     largest_incremental: int = 0
     """The size of the largest write-ahead log for which rqlited takes an incremental Raft snapshot.
     With a larger one, the snapshot copies the whole database. 0 means no limit."""
+    double_quoted_strings: bool = False
+    """Whether a name in double quotes that is not a column is a string, as it is in SQLite."""
 
     @property
     def cache_bytes(self) -> int:

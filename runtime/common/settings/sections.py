@@ -383,6 +383,14 @@ class GatewaySettings:
         "The maximum number of statements in a transaction.",
         scope="cluster",
     )
+    double_quoted_strings: bool = setting(
+        switch(),
+        False,
+        "Whether a name in double quotes is read as a string if no column has that name, as SQLite "
+        "and Torpor 0.6 do. A query for a missing column then returns wrong rows instead of an "
+        "error, so switch this on only for programs that write their strings in double quotes.",
+        scope="cluster",
+    )
     max_requests_per_second: int = setting(
         integer(0, 1_000_000),
         0,

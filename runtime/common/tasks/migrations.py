@@ -52,6 +52,9 @@ class Task(Struct, tag=True):
     folder_order: list[str] = []
     """The names of the migrations in the order of their folder. It is empty if that is the same as
     their order in ``plan``."""
+    pushed: Annotated[list[str], Since(6)] = []
+    """The names of the migrations that a push is about to store. These must have no strings in
+    double quotes."""
 
 
 class Finding(tasks.Finding):

@@ -166,11 +166,18 @@ class Migrations(Service):
         Returns the summary for the client, and the databases whose migration will be slow, each
         with the bytes that it will change."""
         order = [migration.name for migration in folder]
+        stored = {
+            (migration.name, migration.checksum)
+            for migration_set in self._stored(arguments)
+            if migration_set.match == arguments.match
+            for migration in migration_set.plan.migrations
+        }
         task = Task(
             plan,
             runs=True,
             seconds=self._timeout_s,
             folder_order=order if order != plan.names else [],
+            pushed=[new.name for new in folder if (new.name, new.checksum) not in stored],
         )
         report = await self._scanner.run(self._databases(arguments), task)
         slowest = max(report.databases, key=lambda finding: finding.expected_seconds, default=None)

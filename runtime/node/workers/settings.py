@@ -56,6 +56,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
         # Allow a little more than the limit, so that the database is detected as full and deletes
         # still have room.
         database_bytes=limit + min(SLACK, limit // 8) * 2,
+        double_quoted_strings=gateway.double_quoted_strings,
         client_connections=gateway.max_connections,
         origins=gateway.cors_origins,
         domain=gateway.domain,

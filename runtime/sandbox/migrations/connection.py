@@ -52,4 +52,6 @@ class MigratingConnection(Connection):
                 empty.file.writable = True
                 yield empty.migrator()
 
-        return Migrator(self._db, self._record, self._changed, run, reset, on_empty)
+        return Migrator(
+            self._db, self._record, self._changed, run, reset, on_empty, self.allowing_strings
+        )

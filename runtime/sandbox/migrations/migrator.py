@@ -14,11 +14,10 @@ See ``specs/design/migrations.md#applying-a-migration``.
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final
 
 import apsw
@@ -34,10 +33,8 @@ from runtime.sandbox.session.changed_rows import ChangedRows
 from runtime.sandbox.session.errors import Aborted, Failed, failed
 from runtime.sandbox.session.migration_record import MigrationRecord
 from runtime.sandbox.session.orphans import Orphans, abbreviated, key_expression
+from runtime.sandbox.session.quoted_names import MissingColumn
 
-_REBUILD_COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
-"""Matches the start of the INSERT with which drizzle-kit, Prisma and Alembic copy the rows of a
-table that they rebuild."""
 _ROW_CONSTRAINT_CODES: Final = tuple(
     f"SQLITE_CONSTRAINT_{kind}" for kind in ("NOTNULL", "CHECK", "UNIQUE", "PRIMARYKEY")
 )
@@ -55,6 +52,7 @@ class Migrator:
         run: Runs a statement, with optional arguments, under the rules for a client's statements.
         reset: Rolls back, and resets the connection's pragmas.
         on_empty: Gives the migrator of a new database that is discarded afterwards.
+        allowing_strings: Lets the statements that run meanwhile have strings in double quotes.
     """
 
     def __init__(
@@ -65,6 +63,7 @@ class Migrator:
         run: Callable[..., None],
         reset: Callable[[], None],
         on_empty: Callable[[], AbstractContextManager[Migrator]],
+        allowing_strings: Callable[[], AbstractContextManager[None]],
     ) -> None:
         self._db = db
         self._record = record
@@ -72,6 +71,13 @@ class Migrator:
         self._run = run
         self._reset = reset
         self._on_empty = on_empty
+        self._allowing_strings = allowing_strings
+        self.pushed: Sequence[str] = ()
+        """The names of the migrations that are not stored yet, because this is the rehearsal of
+        their push."""
+        self._with_strings: set[tuple[str, int]] = set()
+        """The statements that this migrator has run with strings in double quotes. Each is given by
+        its migration's name and its own number."""
         self.schemas: dict[tuple[str, ...], Schema] = {}
         """A cache of the results of :meth:`expected`, keyed by the names of the migrations.
         Migrators that apply the same plan may share it."""
@@ -90,16 +96,22 @@ class Migrator:
         """Return the schema that an empty database has after the plan's migrations with these
         ``names`` have run in this order."""
         if names and tuple(names) not in self.schemas:
-            by_name = {migration.name: migration for migration in plan.migrations}
-            in_baseline = set(plan.through(plan.baseline))
-            part = Plan(numbered(by_name[name] for name in names))
-            part = replace(
-                part, baseline=next((n for n in reversed(names) if n in in_baseline), "")
-            )
-            with self._on_empty() as migrator:
-                migrator.apply(part, part.last, "")
+            with self._new_database(plan, names) as (migrator, part):
                 self.schemas[tuple(names)] = migrator.schema(part)
         return self.schemas[tuple(names)] if names else {}
+
+    @contextmanager
+    def _new_database(self, plan: Plan, names: Sequence[str]) -> Generator[tuple[Migrator, Plan]]:
+        """Run the plan's migrations with these ``names`` on an empty database, in this order. Yield
+        the migrator of that database, and a plan of only these migrations."""
+        by_name = {migration.name: migration for migration in plan.migrations}
+        in_baseline = set(plan.through(plan.baseline))
+        part = Plan(numbered(by_name[name] for name in names))
+        part = replace(part, baseline=next((n for n in reversed(names) if n in in_baseline), ""))
+        with self._on_empty() as migrator:
+            migrator.pushed = self.pushed
+            migrator.apply(part, part.last, "")
+            yield migrator, part
 
     def apply(self, plan: Plan, number: int, database: str) -> int:
         """Apply the migrations of ``plan`` up to ``number`` that ``database`` (``APP/NAME``) lacks,
@@ -116,6 +128,18 @@ class Migrator:
         in_baseline = plan.through(plan.baseline)
         pending = [migration for migration in wanted if migration.name not in applied]
         is_new = not self.schema(plan)
+
+        @cache
+        def with_strings() -> set[tuple[str, int]]:
+            with self._new_database(plan, [migration.name for migration in wanted]) as (new, _):
+                return new._with_strings
+
+        def may_have_strings(name: str, n: int) -> bool:
+            # A migration that is stored already may have strings in double quotes, since older
+            # releases accepted those. But a name that is a column in a new database is no string:
+            # this database lacks the column.
+            return name not in self.pushed and (is_new or (name, n) in with_strings())
+
         for migration in pending:
             with _errors_prefixed(f"migration {migration.name}: "), self._transaction():
                 tool_tables.create(self._run, plan)
@@ -123,7 +147,9 @@ class Migrator:
                 # database has no columns that somebody has added by hand.
                 drops = not is_new and "drop" in map(lexer.verb, migration.statements)
                 before = self.schema(plan) if drops else {}
-                self._migrate(migration, is_in_baseline=migration.name in in_baseline)
+                self._migrate(
+                    migration, may_have_strings, is_in_baseline=migration.name in in_baseline
+                )
                 if drops:
                     self._check_columns(
                         plan, [name for name in plan.names if name in applied], before
@@ -171,7 +197,13 @@ class Migrator:
 
     # Statements.
 
-    def _migrate(self, migration: Migration, *, is_in_baseline: bool) -> None:
+    def _migrate(
+        self,
+        migration: Migration,
+        may_have_strings: Callable[[str, int], bool],
+        *,
+        is_in_baseline: bool,
+    ) -> None:
         orphans = Orphans(self._db)
         # The migration's PRAGMA foreign_keys, or None if it has not set that.
         keys_setting: bool | None = None
@@ -183,10 +215,14 @@ class Migrator:
                 keys_setting = pragmas.is_on(pragma[1] or "")
                 continue
             with self._explained(n, sql), self._stub_functions(sql if is_in_baseline else ""):
-                undecided = keys_setting is None and verb in lexer.DML
-                with_keys = self._changed_with_keys(sql) if undecided else set[str]()
-                self._enforce_keys(bool(keys_setting) and verb in lexer.DML)
-                self._run(sql)
+                try:
+                    with_keys = self._run_statement(sql, keys_setting)
+                except MissingColumn:
+                    if not may_have_strings(migration.name, n):
+                        raise
+                    self._with_strings.add((migration.name, n))
+                    with self._allowing_strings():
+                        with_keys = self._run_statement(sql, keys_setting)
             missed_tables |= with_keys - self._changed.tables
             if verb in ("delete", "update"):  # The migration changes those tables itself.
                 missed_tables -= self._changed.tables
@@ -201,15 +237,19 @@ class Migrator:
                 )
         self._drop_temporary()
 
+    def _run_statement(self, sql: str, keys_setting: bool | None) -> set[str]:
+        """Run one statement of a migration whose ``PRAGMA foreign_keys`` is ``keys_setting``. If it
+        has not set that, return the result of :meth:`_changed_with_keys`, and else an empty set."""
+        is_dml = lexer.verb(sql) in lexer.DML
+        with_keys = self._changed_with_keys(sql) if keys_setting is None and is_dml else set[str]()
+        self._enforce_keys(bool(keys_setting) and is_dml)
+        self._run(sql)
+        return with_keys
+
     @contextmanager
     def _explained(self, n: int, sql: str) -> Generator[None]:
         """Add the number and the text of a statement to the error that it raises, and the offending
         row if it has violated a constraint."""
-        # SQLite reads a double-quoted name of a column that does not exist as a string. When a
-        # rebuild copies rows, that would fill the new table with the name, so it is switched off
-        # for that statement.
-        strings = self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, -1)
-        self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings and not _REBUILD_COPY.match(sql)))
         try:
             yield
         except Failed as error:
@@ -221,8 +261,6 @@ class Migrator:
                     detail += self._duplicates(sql) if creates else self._failing_row(sql)
             shown = abbreviated(" ".join(sql.split()))
             raise _reworded(error, f"{detail} (statement {n}: {shown})") from None
-        finally:
-            self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
 
     @contextmanager
     def _stub_functions(self, sql: str) -> Generator[None]:

@@ -51,6 +51,7 @@ class Rehearsal:
         def work(finding: Finding) -> None:
             migrator = connection.migrator()
             migrator.schemas = self._schemas
+            migrator.pushed = self._task.pushed
             if files:
                 finding.file_bytes = connection.file.xFileSize()
                 ((finding.staged_bytes,),) = connection.file.outer.query(STAGED_BYTES)

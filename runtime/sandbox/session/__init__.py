@@ -7,6 +7,7 @@ Start with ``runner``, and go on with ``connection``.
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: runs one statement, and rejects what a tenant may not do.
 - ``pragmas``: what each pragma does. ``errors``: translates SQLite's errors for clients.
+- ``quoted_names``: keeps SQLite from reading a name in double quotes as a string.
 - ``page_cache``: enlarges SQLite's cache for a long statement.
 - ``parameters``: binds Hrana's arguments. ``alter_column``: libSQL's ALTER COLUMN.
 - ``migration_record``: the migrations that a database has, which are part of a change set.

@@ -14,11 +14,12 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from runtime.common.sql import lexer
 from runtime.common.sql.lexer import literal, quoted, unquoted
 from runtime.sandbox.session.errors import Failed
+from runtime.sandbox.session.quoted_names import in_backticks
 
 Query = Callable[[str, Sequence[Any]], list[tuple[Any, ...]]]
 
@@ -61,10 +62,11 @@ class AlterColumn:
     def _name(self) -> str:
         return next(lexer.tokens(self.definition))
 
-    def rebuild(self, query: Query) -> list[str]:
+    def rebuild(self, query: Query, *, checks_names: bool) -> list[str]:
         """Return the statements that rebuild the table with the new definition, to be run after
         those of :meth:`rename`. They need ``foreign_keys`` off and ``legacy_alter_table`` on, so
-        that other tables still refer to this one. Raises :class:`Failed`."""
+        that other tables still refer to this one. With ``checks_names``, one of them fails if the
+        new definition has a name in double quotes that is not a column. Raises :class:`Failed`."""
         entries = query(
             "SELECT type, name, sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE "
             "AND sql NOT NULL ORDER BY type <> 'table', rowid",
@@ -87,7 +89,11 @@ class AlterColumn:
             columns[:0] = [rowid for rowid in lexer.ROWIDS if rowid not in taken][:1]
         listed = ", ".join(map(quoted, columns))
         created = self._edited(sql)
-        steps = [f"ALTER TABLE {table} RENAME TO {quoted(before)}", created]
+        steps = [f"ALTER TABLE {table} RENAME TO {quoted(before)}"]
+        if checks_names:
+            checked = evolve(self, definition=in_backticks(self.definition))
+            steps.append(f"EXPLAIN QUERY PLAN {checked._edited(sql)}")
+        steps.append(created)
         if "autoincrement" in map(str.lower, lexer.tokens(created)):
             named = f"name = {literal(name)} WHERE name = {literal(before)}"
             steps.append(f"UPDATE main.sqlite_sequence SET {named}")

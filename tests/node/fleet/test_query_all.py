@@ -77,15 +77,19 @@ def test_bad_query_fails_for_each_database_by_itself(nodes: list[Node], client: 
         results(writer, "*")
 
 
-def test_missing_quoted_column_is_an_error_and_views_keep_their_strings(client: Client) -> None:
+def test_missing_quoted_column_is_an_error_and_views_keep_their_strings(
+    client: Client, tmp_path: Path
+) -> None:
     view = 'CREATE VIEW paid AS SELECT * FROM orders WHERE state = "paid"'
     for name, column in (("quoted-1", "amount"), ("quoted-2", "cents")):
         table = f"CREATE TABLE orders ({column}, state)"
-        client.database(name).transaction([table, view, "INSERT INTO orders VALUES (250, 'paid')"])
+        with closing(sqlite3.connect(tmp_path / name)) as file:
+            file.executescript(f"{table}; {view}; INSERT INTO orders VALUES (250, 'paid')")
+        client.database(name).import_file(tmp_path / name)
     for source in ('"orders"', "paid", '(SELECT *, 1 AS "a`""b" FROM paid WHERE "a`""b")'):
         first, second = client.query_all(f'SELECT sum("amount") FROM {source}', match="quoted-*")
         assert (first.rows.columns, first.rows.scalar()) == (('sum("amount")',), 250)
-        assert second.error == "no such column: amount"
+        assert second.error.startswith('no such column: "amount"')
 
 
 def test_results_may_be_larger_than_a_frame_and_a_request_between_nodes(

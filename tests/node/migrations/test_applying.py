@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from runtime.common.sql import lexer
 from runtime.common.sql.messages import Outcome, Request, Statement
+from runtime.common.tasks.migrations import Task
 from runtime.sandbox.files import import_build
-from tests.common.pages.replica import Replica, replica_with_sandbox
+from runtime.sandbox.migrations.rehearsal import Rehearsal
+from tests.common.pages.replica import LIMITS, Replica, replica_with_sandbox
 from tests.node.migrations.sandbox import (
     DATABASE,
     FOLDERS,
@@ -265,10 +267,6 @@ def test_failed_migration_names_the_offending_row_and_changes_nothing(
             "CREATE UNIQUE INDEX i ON users (substr(email, 2) DESC) WHERE id > 0",
             "in the rows (id = 1) and (id = 2)",
         ),
-        (  # drizzle-kit writes this for a new column, and SQLite would store the text "nick"
-            'CREATE TABLE __new_u (nick); INSERT INTO `__new_u`("nick") SELECT "nick" FROM users',
-            "no such column",
-        ),
         ("SAVEPOINT s; RELEASE s; SELECT nothing_at_all()", "no such function"),
     ],
 )
@@ -276,6 +274,53 @@ def test_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: 
     plan = numbered(f"{TABLES}; {ROWS}", f"CREATE TABLE early (x); COMMIT; {sql}")
     ran(file, plan, 1)
     assert said in rejected(file, plan)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        # drizzle-kit writes this for a new column, and SQLite would store the text "nick".
+        'CREATE TABLE __new_u (nick); INSERT INTO `__new_u`("nick") SELECT "nick" FROM users',
+        'CREATE INDEX nicks ON users ("nick")',
+        'CREATE VIEW nicks AS SELECT "nick" FROM users',
+    ],
+)
+def test_push_is_rejected_for_a_missing_column_in_double_quotes(sql: str) -> None:
+    plan = numbered(TABLES, sql)
+    finding = Rehearsal(Task(plan, runs=True, pushed=plan.names[1:]), LIMITS).run("", [])
+    assert 'no such column: "nick" - should this be a string literal in single' in finding.error
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["new database", "database that is behind"])
+def test_stored_migration_keeps_its_strings_in_double_quotes(file: Path, first: int) -> None:
+    strings = """CREATE TABLE plans (name CHECK (name <> "none"));
+        CREATE VIEW emails AS SELECT email, "user" AS role FROM users;
+        PRAGMA foreign_keys = ON; UPDATE users SET email = "hidden" WHERE id = 1"""
+    plan = numbered(f"{TABLES}; {ROWS}", strings, "ALTER TABLE users RENAME TO people")
+    pushed = Task(plan, runs=True, pushed=plan.names[2:])
+    assert Rehearsal(pushed, LIMITS).run("", []).error == ""
+    if first:
+        ran(file, plan, first)
+    ran(file, plan)
+    assert rows(file, "SELECT * FROM emails") == [("hidden", "user"), ("b@x", "user")]
+
+
+def test_stored_migration_fails_on_a_database_that_lacks_its_column(file: Path) -> None:
+    plan = numbered(
+        f"{TABLES}; {ROWS}",
+        'UPDATE users SET email = "hidden"; DELETE FROM orders WHERE "cents" IS NULL OR "cents" > 9',
+    )
+    ran(file, plan, 1)
+    script(file, "ALTER TABLE orders DROP cents")
+    assert 'no such column: "cents"' in rejected(file, plan)
+
+
+def test_client_does_not_get_the_cached_statement_of_a_stored_migration(file: Path) -> None:
+    update = 'UPDATE users SET email = "hidden"'
+    plan = numbered(TABLES, update)
+    ran(file, plan, 1)
+    outcome = run(file, [plan.statement(2, DATABASE), Statement(update, "update")])
+    assert 'no such column: "hidden"' in error(outcome)
 
 
 def test_rows_that_had_no_parent_before_do_not_stop_a_migration(file: Path) -> None:

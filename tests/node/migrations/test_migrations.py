@@ -409,6 +409,9 @@ def test_P73_concurrent_pushes_have_one_winner_and_pushed_migrations_cannot_chan
     (folder / "3_wrong.sql").write_text("DROP TABLE none")
     with pytest.raises(Refused, match="on a new database"):
         admin.push_migrations(folder, "t-*", force=True)
+    (folder / "3_wrong.sql").write_text('DELETE FROM "users" WHERE "deleted_at" IS NOT NULL')
+    with pytest.raises(Refused, match='no such column: "deleted_at"'):
+        admin.push_migrations(folder, "t-*", force=True)
     (folder / "1_step.sql").write_text(USERS.replace("email", "mail"))
     with pytest.raises(Conflict, match="1_step has changed"):
         admin.check_migrations(folder, "t-*")
