@@ -43,6 +43,7 @@ from runtime.common.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Answer,
+    AwaitStopped,
     Cancel,
     ChannelBroken,
     Drain,
@@ -168,7 +169,7 @@ class Components:
             config, services, queues, self.upstream, routes, self.forwarding, self.siblings, send
         )
         self.sessions = Sessions(config, services, router, self.siblings)
-        gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
+        self.schema_gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
         self.callers = Callers(config, clock.now, queues.describe)
         past = Past(Management(config, queues, storage, report))
         executor = Executor(
@@ -178,7 +179,7 @@ class Components:
             self.sandboxes,
             sealed,
             self.sessions,
-            gate,
+            self.schema_gate,
             self.metrics.record,
             past.present,
         )
@@ -480,6 +481,11 @@ class Worker:
             case Cancel():
                 parts.admission.cancel(frame.app, frame.name, _CANCELLED)
                 parts.sessions.cancel(frame.app, frame.name, _CANCELLED)
+                parts.schema_gate.cancel(frame.app, frame.name)
+            case AwaitStopped():
+                ended = Unpinned(parts.gates.worker, frame.number)
+                stopped = parts.schema_gate.stopped(frame.app, frame.match)
+                stopped.add_done_callback(lambda _: self._channel.send(ended))
             case Drain() if self._server is not None:
                 drained = Unpinned(parts.gates.worker, frame.number)
                 self._server.drain(lambda: self._channel.send(drained))

@@ -448,7 +448,7 @@ async def assemble(
             start_sandbox=platform.scan_sandbox,
         )
 
-    migration_sets = add_migrations(
+    migration_sets, migration_stops = add_migrations(
         node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)
     )
     node.add(
@@ -469,6 +469,8 @@ async def assemble(
         supervisor=supervisor,
         gateway=gateway,
         joins=joins,
+        migration_sets=migration_sets,
+        migration_stops=migration_stops,
         history_secret=prerequisites.history_secret,
     )
 

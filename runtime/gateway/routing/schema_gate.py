@@ -9,6 +9,9 @@ If the migration fails, the node is notified, and the database serves with the s
 Once the set lists that failure, only a rollout tries again, because each attempt may keep the
 database's clients waiting for long. A client that has named a schema never gets an older one.
 
+A migration runs only while its set allows it, and until it is cancelled. That is checked wherever a
+client's credential would be, and so for the last time right before its batch is sent.
+
 See ``specs/design/migrations.md#the-schema-gate``.
 """
 
@@ -17,16 +20,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from fnmatch import fnmatchcase
+from functools import partial
 from typing import Final
 from weakref import WeakValueDictionary
 
 import msgspec
-from attrs import evolve
+from attrs import define, evolve
 from msgspec.structs import replace
 
 from runtime.common.channel.frames import MigrationSets
 from runtime.common.operations.declaration import LOCAL
-from runtime.common.operations.migrations import FAILED, Fault, MigrationFailed
+from runtime.common.operations.migrations import CANCELLED, FAILED, Fault, MigrationFailed
 from runtime.common.requests.calls import Call, Caller
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql import sets
@@ -34,6 +39,7 @@ from runtime.common.sql.messages import BEHIND, Outcome, Request, Statement
 from runtime.common.sql.sets import MigrationSet
 from runtime.common.sql.work import Migrate, Migrated
 from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.write_lock import Writer
 from runtime.gateway.pool.sandboxes import seconds_until
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
@@ -57,6 +63,23 @@ _MIGRATION_ERRORS: Final = frozenset(
 """The error types that are caused by a migration or by its database's data. Any other error, such
 as a full disk, may be transient."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
+
+
+class _Stopped(ApiError):
+    """A migration was cancelled, or its set no longer allows it. Nothing has been committed."""
+
+
+@define(eq=False)
+class _Migrating:
+    """A :class:`Migrate` that has reached its database's writer in this worker."""
+
+    app: str
+    name: str
+    writer: Writer
+    ended: asyncio.Future[None]
+    schema: tuple[int, str] = (0, "")
+    """The number and the digest of the migration that is being applied."""
+    is_cancelled: bool = False
 
 
 class KnownSets:
@@ -108,6 +131,7 @@ class SchemaGate:
         self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         """A lock for each incarnation, which lets only one migration run at a time."""
+        self._migrating: list[_Migrating] = []
 
     # The first gateway.
 
@@ -201,17 +225,53 @@ class SchemaGate:
         )
         result = await self.migrate(own_call, Migrate(name, number))
         if result.fault is not None:
-            failure = msgspec.json.encode(
-                MigrationFailed(app=call.app, name=name, fault=result.fault)
-            )
-            report = replace(own_call, caller=_NODE).with_timeout(LOADING_S, loop.time())
-            with suppress(ApiError):  # The next attempt reports the failure again.
-                await self._queues.operate(FAILED, report, failure)
+            if result.fault != CANCELLED:  # The writer has reported that.
+                await self._report(call, name, result.fault)
             self._known.failed.add((call.app, name))
             loop.call_later(RETRY_S, lambda: self._known.failed.discard((call.app, name)))
         return result
 
+    async def _report(self, call: Call, name: str, fault: Fault) -> None:
+        """Have the node record a failure in the database's set, and announce it to all nodes."""
+        failure = msgspec.json.encode(MigrationFailed(app=call.app, name=name, fault=fault))
+        deadline = asyncio.get_running_loop().time() + LOADING_S
+        report = Call(_NODE, call.request_id, "", b"", LOADING_S, deadline)
+        with suppress(ApiError):  # The next attempt reports the failure again.
+            await self._queues.operate(FAILED, report, failure)
+
     # The writer.
+
+    def cancel(self, app: str, name: str) -> None:
+        """Stop a database's migration, and those that wait for it. They fail with
+        :data:`CANCELLED`, unless the last batch has been sent."""
+        for migrating in self._migrating:
+            if (migrating.app, migrating.name) == (app, name):
+                migrating.is_cancelled = True
+
+    def stopped(self, app: str, match: str) -> asyncio.Future[list[None]]:
+        """Return a future that is done once the migrations that have to stop have ended, among the
+        databases whose names match the pattern. One whose last batch has been sent ends when its
+        outcome is known."""
+        endings: list[asyncio.Future[None]] = []
+        for migrating in self._migrating:
+            is_concerned = migrating.app == app and fnmatchcase(migrating.name, match)
+            if is_concerned and self._must_stop(migrating):
+                # It may be queued behind a session, which can hold the write lock for minutes.
+                migrating.writer.withdraw_unwanted()
+                endings.append(migrating.ended)
+        return asyncio.gather(*endings)
+
+    def _must_stop(self, migrating: _Migrating) -> bool:
+        migration_set = self._known.of(migrating.app, migrating.name)
+        if migrating.is_cancelled or migration_set is None:
+            return True
+        # Compare the digest too, because after an undo a push may reuse the number.
+        number, digest = migrating.schema
+        return number > migration_set.allowed or digest != migration_set.plan.digest(number)
+
+    def _check(self, migrating: _Migrating) -> None:
+        if self._must_stop(migrating):
+            raise _Stopped("rejected", "the migration was stopped")
 
     async def migrate(self, call: Call, wanted: Migrate) -> Migrated:
         """Have the database's writer migrate it. Raises :class:`ApiError` only for transient
@@ -225,17 +285,41 @@ class SchemaGate:
         self, call: Call, wanted: Migrate, local: Local, permit: Permit
     ) -> Migrated:
         await self._known.wait()
-        # Run one migration at a time. A repeated migration would change nothing, but an undo would
-        # mistake it for the original one.
-        async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
-            # Restart the timeout, so that waiting for a wake or for this lock does not use it up.
-            call.report_progress(asyncio.get_running_loop().time())
-            return await self._apply(call, local, permit, wanted)
+        loop = asyncio.get_running_loop()
+        migrating = _Migrating(call.app, wanted.database, local.writer, loop.create_future())
+        self._migrating.append(migrating)
+        try:
+            # Run one migration at a time. A repeated migration would change nothing, but an undo
+            # would mistake it for the original one.
+            async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
+                # Restart the timeout, so that waiting for a wake or this lock does not use it up.
+                call.report_progress(loop.time())
+                if await self._was_cancelled(call, wanted.database):
+                    return Migrated(0, CANCELLED)
+                result = await self._apply(call, local, permit, wanted, migrating)
+                if result.fault == CANCELLED:
+                    # Report it under the lock, so that the next attempt finds it in the set.
+                    await self._report(call, wanted.database, CANCELLED)
+                return result
+        finally:
+            self._migrating.remove(migrating)
+            migrating.ended.set_result(None)
 
-    async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
-        """Apply the missing migrations in order. The set is looked up again before each one, so
-        that a pause or an undo stops the remaining ones."""
+    async def _was_cancelled(self, call: Call, name: str) -> bool:
+        """Return whether the set lists the database's migration as cancelled. Raises
+        :class:`ApiError`."""
+        migration_set = self._known.of(call.app, name)
+        if migration_set is None or name not in migration_set.final:
+            return False
+        is_listed = migration_set.failures[name] == CANCELLED
+        return is_listed and await self._has_failed_finally(call, name, migration_set)
+
+    async def _apply(
+        self, call: Call, local: Local, permit: Permit, wanted: Migrate, migrating: _Migrating
+    ) -> Migrated:
+        """Apply the missing migrations in order, as far as the set allows them."""
         call = call.with_timeout(call.timeout_s - _MARGIN_S, asyncio.get_running_loop().time())
+        checked = replace(call, caller=replace(call.caller, check=partial(self._check, migrating)))
         reached = 0
         while (migration_set := self._known.of(call.app, wanted.database)) is not None:
             plan = migration_set.plan
@@ -246,10 +330,15 @@ class SchemaGate:
             number = max(reached + 1, min(migration_set.previous, last))
             if number > last or plan.at(number) is None:
                 break
-            if not await self._has_schema(call, local, permit, (number, plan.digest(number))):
+            migrating.schema = number, plan.digest(number)
+            if not await self._has_schema(call, local, permit, migrating.schema):
                 request = Request([plan.statement(number, f"{call.app}/{wanted.database}")])
                 try:
-                    error = (await local.writer.submit(call, permit, request, alone=True)).error
+                    error = (await local.writer.submit(checked, permit, request, alone=True)).error
+                except _Stopped:
+                    if migrating.is_cancelled:
+                        return Migrated(reached, CANCELLED)
+                    continue  # The set has changed, and says how to go on.
                 except ApiError as problem:
                     if problem.type not in _MIGRATION_ERRORS or problem.may_have_committed:
                         raise

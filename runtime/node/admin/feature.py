@@ -17,6 +17,8 @@ from runtime.node.admin.redundancy import Redundancy
 from runtime.node.admin.status import Status
 from runtime.node.admin.tenants import Tenants
 from runtime.node.history.bucket.encryption import Secret
+from runtime.node.migrations.stops import Stops
+from runtime.node.migrations.store import SetStore
 from runtime.node.network.join.server import JoinServer
 from runtime.node.rqlited.monitors.sizes import SizeMonitor
 from runtime.node.rqlited.supervisor import Supervisor
@@ -35,6 +37,8 @@ async def add_admin(
     supervisor: Supervisor,
     gateway: GatewayHost,
     joins: JoinServer | None,
+    migration_sets: SetStore,
+    migration_stops: Stops,
     history_secret: Secret | None,
 ) -> None:
     """Add the services to the node. Raises :class:`runtime.node.workers.bind.GatewayFailed`
@@ -50,7 +54,7 @@ async def add_admin(
         Applications(node),
         Nodes(node, monitor, gateway, joins),
         Redundancy(node),
-        Tenants(node, usage, gateway),
+        Tenants(node, usage, gateway, migration_sets, migration_stops),
     )
     if settings.metrics.listen is not None:
         listener = await bound(str(settings.metrics.listen), "metrics.listen")

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -26,14 +26,15 @@ from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.common.operations import migrations as operations
-from runtime.common.operations.declaration import Changed, OfApp, Rejected
-from runtime.common.operations.migrations import DatabaseError, Rehearsal
+from runtime.common.operations.declaration import Changed, OfApp, Operation, Rejected
+from runtime.common.operations.migrations import CANCELLED, RESUMED, DatabaseError, Rehearsal
 from runtime.common.sql import sets
 from runtime.common.sql.plans import LARGEST, TOO_LARGE, Migration, Plan, Squash
 from runtime.common.sql.sets import SYSTEM_APP, MigrationSet
 from runtime.common.tasks.migrations import Finding, Folder, Parsed, Task
 from runtime.node.migrations import changes, undo
 from runtime.node.migrations.rollouts import AT_A_TIME, databases
+from runtime.node.migrations.stops import Stops
 from runtime.node.migrations.store import Sets, SetStore
 from runtime.node.scans.scanner import COMMITTING, SandboxEnded, Scanner
 from runtime.node.services.service import Service, handles
@@ -55,11 +56,17 @@ class Migrations(Service):
     ``timeout_s`` is how long SQLite may take for the migration of one database."""
 
     def __init__(
-        self, state: NodeState, store: SetStore, scanner: Scanner[Task, Finding], timeout_s: float
+        self,
+        state: NodeState,
+        store: SetStore,
+        stops: Stops,
+        scanner: Scanner[Task, Finding],
+        timeout_s: float,
     ) -> None:
         self._timeout_s = timeout_s
         self._state = state
         self._store = store
+        self._stops = stops
         self._scanner = scanner
 
     @handles(operations.CHECK)
@@ -289,12 +296,22 @@ class Migrations(Service):
         _validate_set(arguments)
         return changes.find(await self._store.change(arguments.app, of_all), arguments.match)
 
+    async def _stopped(
+        self, operation: Operation[Any], arguments: operations.OfSet, detail: str
+    ) -> Changed:
+        """Wait until the migrations that the changed set no longer allows have ended, and return
+        the response that begins with ``detail``."""
+        notified = await self._store.announce()
+        unchecked = await self._stops.wait(operation, arguments.app, arguments.match, notified)
+        return Changed(detail + unchecked)
+
     @handles(operations.PAUSE)
     async def pause(self, arguments: operations.OfSet) -> Changed:
         migration_set = await self._change(arguments, changes.paused)
-        return Changed(
+        detail = (
             f"{_label(arguments)} is paused: no database goes beyond schema {migration_set.allowed}"
         )
+        return await self._stopped(operations.PAUSE, arguments, detail)
 
     @handles(operations.RESUME)
     async def resume(self, arguments: operations.ResumeMigrations) -> Changed:
@@ -309,7 +326,8 @@ class Migrations(Service):
         migration_set = await self._change(
             arguments, partial(changes.withdrawn, force=arguments.force)
         )
-        return Changed(f"withdrawn from {_label(arguments)}: {_withdrawn(migration_set)}")
+        detail = f"withdrawn from {_label(arguments)}: {_withdrawn(migration_set)}"
+        return await self._stopped(operations.UNDO, arguments, detail)
 
     @handles(operations.FORGET)
     async def forget(self, arguments: operations.OfSet) -> Changed:
@@ -321,11 +339,13 @@ class Migrations(Service):
 
         _validate_set(arguments)
         await self._store.change(arguments.app, without)
-        return Changed(f"{_label(arguments)} is no longer a set; its databases keep their schemas")
+        detail = f"{_label(arguments)} is no longer a set; its databases keep their schemas"
+        return await self._stopped(operations.FORGET, arguments, detail)
 
     @handles(operations.FAILED)
     async def failed(self, arguments: operations.MigrationFailed) -> Changed:
-        """Record a worker's report of a database that it could not migrate for a client."""
+        """Record a worker's report of a database that it could not migrate for a client, or whose
+        migration was cancelled."""
         record = directory.chosen(self._state, DatabaseName(arguments.app, arguments.name).internal)
         if record is None:
             return Changed("the database no longer exists")
@@ -336,10 +356,12 @@ class Migrations(Service):
             if migration_set is None or migration_set.state == "undoing":
                 return current
             # Record only a database's first failure. It may fail in ever new ways, and each would
-            # be a write that all nodes read.
+            # be a write that all nodes read. A cancellation is always recorded, because it has to
+            # keep the waves away too.
             is_listed = arguments.name in migration_set.failures
             is_full = not is_listed and len(migration_set.failures) >= changes.FAILURES
-            if is_full or migration_set.final.get(arguments.name) == contents:
+            is_known = migration_set.final.get(arguments.name) == contents
+            if (is_full or is_known) and arguments.fault != CANCELLED:
                 return current
             migration_set = changes.failed(migration_set, {arguments.name: arguments.fault})
             return changes.put(
@@ -374,12 +396,12 @@ class Migrations(Service):
         current = 0
         failures = list[DatabaseError]()
         for finding in findings:
-            if finding.number == last and not finding.error and (last or not finding.unknown[0]):
+            if _is_current(migration_set, finding):
                 current += 1
             elif error := _error(migration_set, finding):
                 failures.append(DatabaseError(finding.database, error))
         summary = f"{current} of {len(findings)} databases have schema {last}"
-        if last and (differing := numbers[last] - current):
+        if last and (differing := numbers[last] - current) and migration_set.state != "undone":
             summary += f", and {differing} more have its migrations but differ from the folder"
         return operations.MigrationStatus(
             app=app,
@@ -401,6 +423,16 @@ class Migrations(Service):
         )
 
 
+def _is_current(migration_set: MigrationSet, finding: Finding) -> bool:
+    """Return whether a database has the set's newest schema, and no other migration."""
+    name = finding.database
+    fault = None if name in migration_set.final else migration_set.failures.get(name)
+    if migration_set.state == "undone" and fault is not None and fault not in undo.REASONS:
+        return False  # The undo has not reached it, so a withdrawn migration may still commit.
+    last = migration_set.plan.last
+    return finding.number == last and not finding.error and bool(last or not finding.unknown[0])
+
+
 def _error(migration_set: MigrationSet, finding: Finding) -> str:
     """Return the error that the status shows for a database that does not have the set's newest
     schema, or an empty string if it has no error."""
@@ -419,6 +451,8 @@ def _error(migration_set: MigrationSet, finding: Finding) -> str:
         if finding.database in migration_set.final
         else ""
     )
+    if fault in (CANCELLED, RESUMED):
+        return f"its migration was cancelled{retry}"
     if not fault.number:
         return f"it could not be reached ({fault.problem}){retry}"
     return (

@@ -7,6 +7,7 @@ from runtime.common.tasks.migrations import Finding, Task
 from runtime.node.history.service import Histories
 from runtime.node.migrations.commands import Migrations
 from runtime.node.migrations.rollouts import Rollouts
+from runtime.node.migrations.stops import Stops
 from runtime.node.migrations.store import SetStore
 from runtime.node.scans.scanner import Scanner
 from runtime.node.services.local_node import LocalNode
@@ -20,12 +21,13 @@ def add_migrations(
     gateway: GatewayHost,
     histories: Histories,
     scanner: Scanner[Task, Finding],
-) -> SetStore:
-    """Add the services to the node, and return the store of the migration sets."""
+) -> tuple[SetStore, Stops]:
+    """Add the services to the node, and return the parts that other features use."""
     store = SetStore(node, gateway)
+    stops = Stops(node, gateway)
     node.add(
         store,
         Rollouts(node, store, gateway, scanner, histories),
-        Migrations(node.state, store, scanner, settings.gateway.migration_timeout),
+        Migrations(node.state, store, stops, scanner, settings.gateway.migration_timeout),
     )
-    return store
+    return store, stops

@@ -39,6 +39,7 @@ from runtime.common.machine import timeouts
 from runtime.common.operations.declaration import Rejected
 from runtime.common.operations.migrations import Fault
 from runtime.common.requests.problems import ApiError
+from runtime.common.sql.messages import EXPIRE_KEYS, ExpireKeys
 from runtime.common.sql.sets import MigrationSet
 from runtime.common.sql.work import MIGRATE_ENDPOINT, Migrate, Migrated
 from runtime.common.tasks import migrations as tasks
@@ -60,6 +61,7 @@ goes on, and the database's next statement migrates it. If its migration is too 
 wait for, the database counts as failed instead."""
 _POLL_S: Final = 0.25
 _RETRY_S: Final = 1.0
+_FENCE_S: Final = 30.0
 _EARLY_WAVES: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
 """Which of a set's databases each of the first two waves migrates."""
 
@@ -206,6 +208,7 @@ class Rollouts(Service):
         given_up = False
         try:
             await self._store.load()
+            await self._announce(migration_set)
             records = iter(await self._due(app, migration_set))
             async with trio.open_nursery() as nursery:
                 for _ in range(AT_A_TIME):
@@ -239,6 +242,14 @@ class Rollouts(Service):
         finally:
             self._running.remove((app, migration_set.match))
 
+    async def _announce(self, migration_set: MigrationSet) -> None:
+        """Wait until the live nodes have the set, because one with an older set would reject a
+        cancelled migration that was resumed. It could also apply a withdrawn migration after the
+        undo has checked that database, so an undo raises :class:`Rejected` if one lacks the set."""
+        confirmed = await self._store.announce()
+        if migration_set.state == "undoing" and self._node.live() - confirmed:
+            raise Rejected("a live node does not know of the undo yet", "unavailable")
+
     async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
         """Return the databases that the set's current wave has to migrate, or that its undo has to
         restore. Those that are awake come first."""
@@ -246,8 +257,11 @@ class Rollouts(Service):
         records.sort(key=lambda record: record.phase != "active")
         if migration_set.wave in _EARLY_WAVES:
             return records[_EARLY_WAVES[migration_set.wave]]
+        awake = [record for record in records if record.phase == "active"]
+        if migration_set.state == "undoing":
+            # A scan would overlook a migration that has yet to commit.
+            return awake + await self._not_done(migration_set, records[len(awake) :])
         if migration_set.wave == "awake":
-            awake = [record for record in records if record.phase == "active"]
             slow_or_failed = [
                 record
                 for record in records[len(awake) :]
@@ -302,11 +316,8 @@ class Rollouts(Service):
         last = migration_set.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
-        try:
-            timeout_s = self._gateway.config.migration_timeout_s
-            response = await self._gateway.submit(app, MIGRATE_ENDPOINT, body, timeout_s)
-        except ApiError as problem:
-            raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
+        timeout_s = self._gateway.config.migration_timeout_s
+        response = await self._submit(app, MIGRATE_ENDPOINT, body, timeout_s)
         result = msgspec.json.decode(response, type=Migrated)
         if woken:
             await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
@@ -314,10 +325,28 @@ class Rollouts(Service):
             raise Rejected("the leader's node does not know the migration yet", "unavailable")
         return result.fault
 
+    async def _submit(self, app: str, endpoint: str, body: bytes, timeout_s: float) -> bytes:
+        try:
+            return await self._gateway.submit(app, endpoint, body, timeout_s)
+        except ApiError as problem:
+            raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
+
+    async def _fence(self, record: Record) -> None:
+        """Make sure that a migration that has begun in an awake database has either committed, or
+        never will. That also holds if its node is dead, or has a release that does not stop it.
+
+        The expiry of idempotency keys does this in all releases: it waits for the write lock, and
+        raises the fencing token. Unlike an empty write, it is no later write in the history. Raises
+        :class:`Rejected`."""
+        body = msgspec.json.encode(ExpireKeys(record.creation.name))
+        await self._submit(record.creation.app, EXPIRE_KEYS, body, _FENCE_S)
+
     async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
         """Restore one database to its state before the withdrawn migrations. Its schema is read
         again first, because another node may have restored it meanwhile."""
         record = self._state.records.get(record.incarnation, record)
+        if record.phase == "active":
+            await self._fence(record)
         finding = next(
             iter((await self._scanner.run([record], _survey(migration_set))).databases), None
         )

@@ -35,6 +35,7 @@ from runtime.common.channel.frames import (
     Abandoned,
     Alive,
     Audited,
+    AwaitStopped,
     Drain,
     Echo,
     FromWorker,
@@ -101,10 +102,10 @@ class PendingSnapshots:
     """Sends a frame to all workers, and waits until each has responded with :class:`Unpinned`.
 
     This delays a Raft snapshot while sessions read an older state of the database, which the
-    snapshot's checkpoint would overwrite. :class:`Hold` and :class:`Drain` are awaited in the same
-    way."""
+    snapshot's checkpoint would overwrite. :class:`Hold`, :class:`Drain` and :class:`AwaitStopped`
+    are awaited in the same way."""
 
-    send: Callable[[SnapshotPending | Hold | Drain], Iterable[int]]
+    send: Callable[[SnapshotPending | Hold | Drain | AwaitStopped], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
     _last_number: int = 0
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
@@ -116,7 +117,7 @@ class PendingSnapshots:
         return await self.confirmed(lambda number: SnapshotPending(number, file), SNAPSHOT_WAIT_S)
 
     async def confirmed(
-        self, frame: Callable[[int], SnapshotPending | Hold | Drain], within: float
+        self, frame: Callable[[int], SnapshotPending | Hold | Drain | AwaitStopped], within: float
     ) -> bool:
         """Send a frame to all workers, and return whether each has responded or exited within
         ``within`` seconds. ``frame`` builds the frame from the number that its responses will

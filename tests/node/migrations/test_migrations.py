@@ -386,6 +386,54 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
     assert fleet.schemas() == {1: 3}
 
 
+def test_cancel_pause_and_undo_each_stop_a_migration_that_runs_away(fleet: Fleet) -> None:
+    """``tests/simulation/test_stops.py`` has the races. This test has a real sandbox, which SQLite
+    keeps busy."""
+    endless = """
+        CREATE TABLE counted AS WITH RECURSIVE numbers(n) AS (
+            SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < (SELECT max(id) FROM users)
+        ) SELECT count(*) FROM numbers
+    """
+
+    def accepts_writes() -> bool:
+        write = {"database": "t-2", "sql": "DELETE FROM users WHERE id = 0"}
+        headers = {"Authorization": f"Bearer {fleet.key}", "X-Torpor-Schema": "any"}
+        url = fleet.url(1) + "/v1/database/exec"
+        try:
+            return httpx.post(url, json=write, headers=headers, timeout=2, verify=NO_TLS).is_success
+        except httpx.ReadTimeout:
+            return False
+
+    def resume() -> None:
+        fleet.torpor("resume", "--no-wait")
+        until(lambda: not accepts_writes())
+
+    fleet.add("t-1", "t-2")
+    fleet.wake("t-1", "t-2")
+    fleet.write(USERS, endless)
+    write = partial(fleet.database("t-2").execute, "DELETE FROM users WHERE id = 0")
+    # The rehearsal cannot see this row, and the migration has to wait for it.
+    with fleet.database("t-2").begin() as transaction, ThreadPoolExecutor(1) as thread:
+        transaction.execute("INSERT INTO users (id) VALUES (1e13)")
+        push = thread.submit(fleet.torpor, "push", "--no-wait")
+        hold(transaction, lambda: push.done() and fleet.status().wave == "ten")
+    until(lambda: not accepts_writes())
+
+    assert "cancelled until `torpor migrate resume`" in fleet.admin(2).cancel("t-2")
+    write()
+    assert "! t-2: its migration was cancelled" in fleet.torpor("status")
+
+    resume()
+    assert fleet.torpor("pause", node=1).endswith("no database goes beyond schema 1")
+    write()
+    assert fleet.schemas() == {1: 1, 2: 1}
+
+    resume()
+    fleet.torpor("undo", node=2)
+    write()
+    assert fleet.schemas() == {1: 2}
+
+
 def test_P73_concurrent_pushes_have_one_winner_and_pushed_migrations_cannot_change(
     fleet: Fleet,
 ) -> None:

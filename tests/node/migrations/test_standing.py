@@ -123,7 +123,7 @@ async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, fil
     async def check_import(of_set: MigrationSet) -> None:
         store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
         scans: Any = SimpleNamespace(of_file=in_this_process)
-        migrations = Migrations(cast("Any", None), store, scans, 60)
+        migrations = Migrations(cast("Any", None), store, cast("Any", None), scans, 60)
         await migrations.check_import(CheckImport(app="shop", name="t-1", file=str(file)))
 
     async def in_this_process(_: DatabaseName, path: Path, task: Task) -> Finding:

@@ -221,7 +221,8 @@ def wake(admin: Admin, database: str) -> None:
 @pass_admin
 def cancel(admin: Admin, database: str) -> None:
     """End the running statements and the sessions of a database on all nodes, and roll back its
-    open transactions. A write that is being replicated already is not interrupted."""
+    open transactions. A running migration is stopped until `torpor migrate resume`. A write that is
+    committing already is not interrupted."""
     answer = admin.request("cancel", **name_of(database))
     admin.show(answer, answer["detail"])
 

@@ -137,7 +137,8 @@ def baseline(admin: Admin, database: str, migration: str) -> None:
 @_match()
 @pass_admin
 def pause(admin: Admin, which: dict[str, str]) -> None:
-    """Stop applying the last push. All databases serve with the schema that they have."""
+    """Stop applying the last push, also where it is running. All databases serve with the schema
+    that they have."""
     answer = admin.request("migrate pause", **_chosen(admin, which))
     admin.show(answer, answer["detail"])
 
