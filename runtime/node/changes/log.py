@@ -150,11 +150,13 @@ class Logs:
         generation = record.generation.number
         if cursor.generation > generation:
             raise Unavailable("this node is behind the node that has issued the cursor")
-        # The count is read first, so that the log certainly reaches it.
+        # The count is read first, so that the batches that it counts are in the log.
         count, has_log = await self._count(record)
         if cursor.generation == generation and count <= cursor.number:
             return Page([], cursor)
         if has_log and cursor.generation == generation:
+            # The log may have been truncated, or end early because rqlited has stopped since the
+            # count. History has the batches then.
             with suppress(Gap):
                 return await self._read(
                     cursor, generation, count, self._histories.archiver.committed, size
@@ -165,11 +167,7 @@ class Logs:
 
         async def read_history(*, bucket: bool) -> Page:
             read = partial(self._histories.writes_after, present=present, bucket=bucket)
-            page = await self._read(cursor, generation, count, read, size)
-            complete = page.cursor.generation == generation and page.cursor.number >= count
-            if not page.more and not complete:
-                raise _missing_writes_error()
-            return page
+            return await self._read(cursor, generation, count, read, size)
 
         try:
             return await read_history(bucket=False)
@@ -184,7 +182,8 @@ class Logs:
     ) -> Page:
         """Return the page of batches after ``cursor``. ``read_writes`` fetches the writes, from the
         history or from the replica's Raft log. ``count`` is the number of batches that the database
-        was seen to have in ``generation``."""
+        was seen to have in ``generation``. Raises :class:`Gap` if the writes end before that, so a
+        page without ``more`` has all counted batches, whatever its source."""
         position = Position(cursor.generation, cursor.index)
         by_number = dict[int, _Logged]()
         while True:
@@ -192,9 +191,12 @@ class Logs:
             if reached.generation > generation:
                 raise Unavailable("the database has just been repaired, moved or restored")
             if reached == position:
-                return _page(
-                    cursor, by_number, max(count, max(by_number, default=0)), position, size
-                )
+                settled = max(count, max(by_number, default=0))
+                page = _page(cursor, by_number, settled, position, size)
+                is_complete = page.cursor.generation == generation and page.cursor.number >= count
+                if not page.more and not is_complete:
+                    raise _missing_writes_error()
+                return page
             position = reached
             await threads.run(_add, by_number, writes, position.generation, cursor.number)
             page = _page(cursor, by_number, max(by_number, default=0), None, size)
