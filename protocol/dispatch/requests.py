@@ -195,8 +195,11 @@ def _lost(replica: Replica) -> bool:
 
 
 def reroute_waiters(turn: Turn, replica: Replica) -> None:
-    """If this member has lost its data, route its waiting clients to the other members."""
-    if _lost(replica):
+    """If this member has lost its data, or has no room for it, route its waiting clients to the
+    other members."""
+    if _lost(replica) or (
+        replica.error_cause == "no_room" and routing.serves(turn, replica.record)
+    ):
         _route_waiters(turn, replica)
 
 
@@ -215,6 +218,8 @@ def _is_bypassed(turn: Turn, replica: Replica) -> bool:
     """Return whether the clients of this starting replica are routed to another member, because
     that one was recently known to serve. A queued start sends no status requests, so that knowledge
     is trusted until rqlited is spawned and the first such request can have been answered."""
+    if replica.error_cause == "no_room":
+        return True
     process = replica.process
     learned = replica.gate.bypassed_until >= process.woken_at + 2 * limits.QUORUM_POLL
     unpolled = process.queued is not None or turn.now < process.spawned_at + 2 * limits.QUORUM_POLL

@@ -17,12 +17,14 @@ from protocol.membership import join
 from protocol.planner import observe
 from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
-from protocol.serve import room, sealed
+from protocol.serve import room, routing, sealed
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import (
     WakeProgress,
+    WakeRejected,
 )
+from protocol.wire.records import enough
 
 PERMANENT = ("binary_missing", "data_missing", "data_foreign", "data_diverged", "origin_missing")
 """The causes of failure that another try within the wake's deadline will not fix."""
@@ -160,12 +162,14 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
     set_error(
         turn,
         replica,
-        "instance-failed",
+        "storage-low" if exited.cause == "no_room" else "instance-failed",
         f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
         cause=exited.cause,
     )
     replica.process.failures += 1
     turn.decide("rqlited failed", replica, replica.error, attempt=replica.process.failures)
+    if exited.cause == "no_room":
+        turn.broadcast(WakeRejected(replica.incarnation))
     if exited.cause in PERMANENT and replica.record.phase == "hibernating":
         give_up(turn, replica)
         return
@@ -173,6 +177,26 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         # The database stays, and its next start may succeed.
         reject_waiters(turn, replica)
     process.retry_later(turn, replica)
+
+
+def on_rejected(turn: Turn, sender: Peer, message: WakeRejected) -> None:
+    """End a wake for which too few members have room. Otherwise its clients would get a timeout
+    that hides the cause, and this node would keep requesting builds that cannot succeed."""
+    record = turn.state.records.get(message.incarnation)
+    if record is None or record.phase != "hibernating":
+        return
+    detail = f"too few members' disks have room for {record.creation.label}: make room"
+    if (seeking := turn.state.seeking.get(message.incarnation)) is not None:
+        seeking.rejected_by.add(sender)
+        if not enough({*record.peers} - seeking.rejected_by, record):
+            for request in routing.end_wait(turn, message.incarnation):
+                turn.answer(request, "storage-low", detail)
+    replica = turn.state.replicas.get(message.incarnation)
+    if replica is not None and replica.starting:
+        replica.process.rejected_by.add(sender)
+        if not enough({*record.peers} - replica.process.rejected_by, record):
+            set_error(turn, replica, "storage-low", detail)
+            give_up(turn, replica)
 
 
 def on_progressed(turn: Turn, progressed: StartProgressed) -> None:

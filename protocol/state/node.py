@@ -88,6 +88,8 @@ class Seeking:
     """The epoch of the hibernation that this node has requested the members to end (P40), or 0 if
     it has requested no wake."""
     waiters: list[int] = Factory(list[int])
+    rejected_by: set[Peer] = Factory(set[Peer])
+    """The members whose disks have had no room for the database during this wait."""
 
 
 @define

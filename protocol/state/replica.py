@@ -82,6 +82,8 @@ class ProcessState:
     woken_at: int = 0
     """When the replica last began to start. The start may then have waited in a queue until
     ``spawned_at``."""
+    rejected_by: set[Peer] = Factory(set[Peer])
+    """The members whose disks have had no room for the database since ``woken_at``."""
     ready_at: int = 0
     voters: tuple[str, ...] = ()
     """The node ids of Raft's voters, as of the last probe."""

@@ -120,6 +120,7 @@ TAGS: Final[dict[int, type]] = {
     237: messages.HealthReport,
     240: messages.TransferRequest,
     241: messages.MoveRequest,
+    242: messages.WakeRejected,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

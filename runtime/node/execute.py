@@ -36,6 +36,7 @@ from runtime.common.machine import threads, timeouts
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.machine.ports import Ports, PortsExhausted
 from runtime.common.machine.quota import AppLimits
+from runtime.common.machine.reserve import Reservation
 from runtime.node.driver import monotonic
 from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.errors import HistoryError
@@ -166,6 +167,9 @@ class Executor:
         self._served: dict[str, _Served] = {}
         """By incarnation, how to reach its rqlited, as of the last time that it became ready. The
         executor keeps this instead of the engine, so that rqlited's password is never recorded."""
+        self._bootstrap_rooms: dict[str, Reservation] = {}
+        """By incarnation, the disk space that its bootstrap has reserved. The reservation outlasts
+        that run, because rqlited copies the file only in the next one."""
         self._sealed_files = sealed_files.SealedFiles()
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
@@ -306,6 +310,8 @@ class Executor:
         except PortsExhausted as error:
             ended = Exit(action.run, None, "port_taken", str(error), wal_empty=False)
         finally:
+            if ended.cause != "bootstrapped":
+                self._release_room(action.incarnation)
             if self._runs.get(action.incarnation) == action.run:
                 del self._runs[action.incarnation]
             if not self._runs:
@@ -349,6 +355,7 @@ class Executor:
 
         def on_ready(ready: Ready) -> None:
             self._delete_retained_file(files)
+            self._release_room(action.incarnation)
             self._served[action.incarnation] = _Served(
                 ready.http_url,
                 str(files.database),
@@ -388,7 +395,10 @@ class Executor:
         with suppress(HistoryError):
             await self._archiver.archive(action.internal, action.incarnation, *at, checkpoint=False)
         try:
-            await self._histories.materialize(action.incarnation, at, path, sources=action.sources)
+            with Reservation(self._supervisor.config.reserve, "required") as room:
+                await self._histories.materialize(
+                    action.incarnation, at, path, sources=action.sources, room=room
+                )
         except HistoryError as error:
             raise OriginMissing(str(error)) from None
 
@@ -398,15 +408,23 @@ class Executor:
         :class:`OriginMissing`."""
         generation = action.generation
         histories = self._histories
+        self._release_room(action.incarnation)
+        room = self._bootstrap_rooms[action.incarnation] = histories.bootstrap_room(generation)
         try:
             await histories.fetch(action.incarnation, generation, action.sources)
             self._archiver.begin(action.internal, action.incarnation, generation)
-            if await self._prebuilds.take(action.incarnation, generation.origin, path):
+            if await self._prebuilds.take(action.incarnation, generation.origin, path, room):
                 return
             first = Position(generation.number, generation.index)
-            await histories.materialize(action.incarnation, first, path, sources=action.sources)
+            await histories.materialize(
+                action.incarnation, first, path, sources=action.sources, room=room
+            )
         except HistoryError as error:
             raise OriginMissing(str(error)) from None
+
+    def _release_room(self, incarnation: str) -> None:
+        if (room := self._bootstrap_rooms.pop(incarnation, None)) is not None:
+            room.release()
 
     def _delete_retained_file(self, files: ReplicaFiles) -> None:
         """Delete the sealed database file that was retained to serve reads while rqlited
@@ -553,6 +571,7 @@ class Executor:
 
     def _remove_replica(self, action: effects.RemoveReplica) -> None:
         self._sealed_files.forget(action.incarnation)
+        self._release_room(action.incarnation)
         try:
             self._give_up(action)
         except OSError as error:
@@ -615,6 +634,7 @@ class Executor:
 
     async def _evict(self, action: effects.Evict) -> None:
         assert self._bucket is not None, "only with Config.bucket"
+        self._release_room(action.incarnation)
         try:
             if await self._bucket.evict(action.incarnation, action.generation):
                 log.info("files evicted", database=action.internal)

@@ -22,6 +22,7 @@ from tests.waits import until_asleep, until_leader
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 MIB = 1 << 20
+RESERVE = 256 * MIB
 AUDIT = """CREATE TABLE audit (id);
 CREATE TRIGGER audited AFTER DELETE ON t BEGIN INSERT INTO audit VALUES (old.id); END"""
 GROWING_DELETE = """CREATE VIEW v AS SELECT 1;
@@ -73,6 +74,34 @@ async def hibernate(nodes: list[Node], database: str) -> None:
     await until_asleep(nodes, database, sealed=True)
 
 
+async def test_fork_that_does_not_fit_gets_storage_low_and_leaves_the_reserve_free(
+    disks: Path,
+) -> None:
+    async with cluster(disks) as nodes:
+        first = nodes[0]
+        for database in ("large", "neighbour"):
+            await first.execute(database, filling.TABLE)
+        for _ in range(20):
+            await first.execute("large", "INSERT INTO t(b) VALUES (randomblob(?))", [MIB])
+        await hibernate(nodes, "large")
+        for node in nodes:
+            await node.until(event("log compacted"))
+        leave_free(nodes, RESERVE + 30 * MIB)
+
+        async with first.client() as client:
+            fork = await client.post(
+                "/v1/database/fork", json={"database": "large", "name": "fork"}
+            )
+        assert (kind_of(fork), fork.json()["may_have_committed"]) == ("storage-low", True)
+        for node in nodes:
+            assert kind_of(await node.post("query", "fork", "SELECT * FROM t")) == "storage-low"
+            await node.execute("neighbour", "INSERT INTO t(b) VALUES (1)")
+            assert shutil.disk_usage(node.data).free > RESERVE + 20 * MIB
+
+        leave_free(nodes, 1024 * MIB)
+        assert await count_rows(first, "fork") == 20
+
+
 async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: Path) -> None:
     async with cluster(disks) as nodes:
         first = nodes[0]
@@ -86,7 +115,8 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
         await hibernate(nodes, "asleep")
         for node in nodes:  # This frees space, which must not happen after a disk was resized.
             await node.until(event("log compacted"))
-        assert (await torpor(first, "fork", "shop/awake", "shop/fork"))[0] == 0
+        for fork in ("shop/fork", "shop/unused"):
+            assert (await torpor(first, "fork", "shop/awake", fork))[0] == 0
 
         # A leader that has room does not fill the disks of its followers.
         leader = await until_leader(nodes, "growing")
@@ -107,6 +137,7 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
             rows -= 1
             await hibernate(nodes, "asleep")
 
+        assert kind_of(await first.post("query", "unused", "SELECT * FROM t")) == "storage-low"
         await first.execute("awake", "DELETE FROM search WHERE rowid = 1")
         update = await first.post("exec", "awake", "UPDATE t SET b = 7")
         assert kind_of(update) == "storage-low", "updates would use up the reserve"

@@ -17,6 +17,7 @@ import trio
 
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.common.machine.directories import Directories, ReplicaFiles
+from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages.layout import PAGE, STATE_ROOT
 from runtime.common.pages.snapshot_files import newest_snapshot, snapshot_index
 from runtime.node.history.comparison import compare
@@ -127,7 +128,7 @@ async def test_intact_snapshot_of_an_earlier_release_is_kept(three: list[Node]) 
 
 
 async def test_comparison_without_room_for_a_copy_still_finds_lost_writes(
-    three: list[Node], monkeypatch: pytest.MonkeyPatch
+    three: list[Node],
 ) -> None:
     node = three[0]
     await insert(node, 1)
@@ -137,12 +138,12 @@ async def test_comparison_without_room_for_a_copy_still_finds_lost_writes(
     await hibernate(three)
     files = files_of(node)
     history = History(Directories(node.data).histories / files.incarnation)
-    monkeypatch.delattr(History, "materialize")
+    no_room = Reservation(DiskReserve(node.data, 1 << 60), "background")
 
-    compare(history, files, 1, lambda: None, has_room=False)
+    compare(history, files, 1, no_room, lambda: None)
     snapshot_of(node).write_bytes(earlier)
     with pytest.raises(OSError, match="differs from its history"):
-        compare(history, files, 1, lambda: None, has_room=False)
+        compare(history, files, 1, no_room, lambda: None)
 
 
 async def serve_without_second_row(nodes: list[Node]) -> None:

@@ -30,8 +30,10 @@ def test_page_is_complete_if_rqlited_stops_between_the_count_and_the_read(
             archiver: Archiver, incarnation: str, after: Position
         ) -> tuple[list[Write], Position]:
             if MACHINE.get() == machine.name and rqlited.returncode is None:
+                run = machine.parts.supervisor.run_of(incarnation)
                 rqlited.kill()
-                await trio.sleep(0.01)
+                while machine.parts.supervisor.run_of(incarnation) is run:  # noqa: ASYNC110
+                    await trio.sleep(0.0001)
             return await committed(archiver, incarnation, after)
 
         cursor = (await life._insist(0, "GET database/changes", database="t0")).body["cursor"]

@@ -286,25 +286,7 @@ def test_restore_succeeds_on_disks_without_room_for_a_prebuild(
         assert await value(life, "t0") == 0
         assert len(bootstrapped) == 3
 
-    monkeypatch.setattr(DiskReserve, "spare", lambda _reserve: 0)
-    run(scene)
-
-
-def test_fork_that_does_not_fit_on_the_disks_is_not_woken(
-    run: Run, bootstrapped: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Its files would take the disks' reserve, which stops the writes of all tenants."""
-
-    async def scene(life: Life) -> None:
-        route, fields, name = REQUESTS["fork"]
-        with monkeypatch.context() as full:
-            full.setattr(DiskReserve, "spare", lambda _reserve: 0)
-            response = await life._request(1, route, **fields)
-            await trio.sleep(2)
-        assert "the fork t1 is created, but it was not started" in response.body["detail"]
-        assert (serves(life, name), bootstrapped) == (False, [])
-        assert await value(life, name) == 1
-
+    monkeypatch.setattr(DiskReserve, "free", lambda _reserve: 0)
     run(scene)
 
 

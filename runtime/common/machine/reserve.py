@@ -11,23 +11,50 @@ shortage, so its replicas may use most of the reserve, for those and for reads:
     below 1/8                    all deletes are rejected
     below 1/16                   no replica starts, and sealed ones are still read
     below 1/32                   the replicas are killed
+
+A file that is built from history can be larger than the whole reserve, so its space is claimed in
+advance, by a :class:`Reservation`.
 """
 
 from __future__ import annotations
 
 import errno
+import math
 import os
+import threading
 from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal, Self
 
 import trio
-from attrs import frozen
+from attrs import field, frozen
 
 GUARD_S: Final = 0.1
 _START_PART: Final = 16
 _RUN_PART: Final = 32
+
+Priority = Literal["background", "client", "required"]
+"""How much of the disk a :class:`Reservation` may take.
+
+``background``: Only what is free beyond the reserve.
+
+``client``: The same, so it never stops the writes of other databases. But if a shortage has stopped
+them already, it may take half of the reserve, because databases must stay readable.
+
+``required``: It is never rejected, and only keeps others from taking its space. This is for a
+restore or a repair that has been decided. Its files replace others, and its database could neither
+be read nor made smaller without them."""
+
+
+class InsufficientSpace(OSError):
+    """A file was not written, because it would have taken the disk's reserve."""
+
+    def __init__(self, detail: str) -> None:
+        super().__init__(errno.ENOSPC, detail)
+
+    def __str__(self) -> str:
+        return str(self.strerror)
 
 
 @frozen
@@ -39,6 +66,10 @@ class DiskReserve:
     is_needed_by: Callable[[str], bool] = lambda _incarnation: False
     """A function that returns whether the database with this incarnation may use the reserved
     space, because it has no majority of healthy nodes."""
+    reserved: dict[Reservation, int] = field(factory=dict["Reservation", int], init=False, eq=False)
+    """The bytes that each reservation has yet to write. Only :class:`Reservation` uses this."""
+    lock: threading.Lock = field(factory=threading.Lock, init=False, eq=False)
+    """Protects ``reserved``, because files are built in threads."""
 
     def free(self) -> int:
         """Return how many bytes this user may still write to the disk. Raises OSError."""
@@ -76,7 +107,7 @@ class DiskReserve:
     def guard(self, tasks: trio.Nursery, reserves: float = 2) -> Generator[None]:
         """Watch the disk during the ``with`` block, which receives data of unknown size. If the
         free space falls below ``reserves`` times the reserve, cancel the block and raise
-        OSError."""
+        :class:`InsufficientSpace`."""
         transfer = trio.CancelScope()
         watching = trio.CancelScope()
 
@@ -94,7 +125,7 @@ class DiskReserve:
         finally:
             watching.cancel()
         if transfer.cancelled_caught:
-            raise OSError(errno.ENOSPC, "the replica does not fit on this node's disk")
+            raise InsufficientSpace("the database does not fit on this node's disk")
 
     def _below(self, bound: int) -> str:
         if not bound or (free := self.free()) >= bound:
@@ -103,3 +134,49 @@ class DiskReserve:
             f"the disk of {self.path} has {free >> 20} MiB left; node.disk_reserve keeps "
             f"{self.wanted >> 20} MiB free: make room"
         )
+
+
+class Reservation:
+    """Disk space that is claimed for ``copies`` copies of a file, so that concurrent builds do not
+    count on the same free bytes. It is empty until :meth:`claim` is called, and lasts until
+    :meth:`release` or the end of its ``with`` block. Any thread may use it."""
+
+    def __init__(self, reserve: DiskReserve, priority: Priority, *, copies: int = 1) -> None:
+        self._reserve = reserve
+        self._is_required = priority == "required"
+        self._copies = copies
+        # This is decided once, or a build that has caused a shortage would be allowed to go on.
+        self._reserves_kept = 0.5 if priority == "client" and reserve.shortage() else 1
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
+    def claim(self, size: int, written: int = 0) -> None:
+        """Claim the space for a file of ``size`` bytes, of which ``written`` are on the disk
+        already. This replaces the previous claim. Raises :class:`InsufficientSpace` if the disk
+        lacks that space beside the other reservations, and OSError."""
+        reserve = self._reserve
+        needed = self._copies * size - written
+        with reserve.lock:
+            reserve.reserved.pop(self, None)
+            kept = self._reserves_kept * reserve.wanted + sum(reserve.reserved.values())
+            if not self._is_required and needed > reserve.free() - kept:
+                raise InsufficientSpace(
+                    f"this node's disk has no room for {math.ceil(self._copies * size / 10**6)} MB "
+                    "beside node.disk_reserve and the other files that are being built: make room"
+                )
+            reserve.reserved[self] = needed
+
+    def release(self) -> None:
+        with self._reserve.lock:
+            self._reserve.reserved.pop(self, None)
+
+    def guard(self, tasks: trio.Nursery) -> AbstractContextManager[None]:
+        """Return a :meth:`DiskReserve.guard` for this priority. It is for downloads, whose size is
+        not known in advance."""
+        if self._is_required:
+            return nullcontext()
+        return self._reserve.guard(tasks, self._reserves_kept)

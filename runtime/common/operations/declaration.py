@@ -76,12 +76,16 @@ BigIntegers = Literal["number", "text"]
 class Rejected(Exception):
     """Raised if the node cannot or will not perform an operation. The message is one line that
     names the cause. ``problem`` is a type of :mod:`runtime.common.requests.problems`. If that is
-    ``too-large``, ``limit`` names the limit that was exceeded."""
+    ``too-large``, ``limit`` names the limit that was exceeded. ``has_changed`` says that the
+    operation has taken effect in part, which the client sees as ``may_have_committed``."""
 
-    def __init__(self, detail: str, problem: str = "rejected", *, limit: str = "") -> None:
+    def __init__(
+        self, detail: str, problem: str = "rejected", *, limit: str = "", has_changed: bool = False
+    ) -> None:
         super().__init__(detail)
         self.problem = problem
         self.limit = limit
+        self.has_changed = has_changed
 
 
 # The arguments and results that several features use.

@@ -275,7 +275,8 @@ class Queues:
         try:
             return (await self._request_from_node(order, call.deadline)).body
         except ApiError as problem:
-            may_have_committed = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
+            is_unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
+            may_have_committed = is_unknown or problem.may_have_committed
             raise evolve(problem, may_have_committed=may_have_committed) from None
         except asyncio.CancelledError:
             if operation.waits:
@@ -338,7 +339,11 @@ class Queues:
     def answered(self, answer: Answer) -> None:
         """Pass the node's error or empty response to whoever waits for that request. A response for
         which nobody waits is ignored."""
-        problem = ApiError(answer.type, answer.detail, limit=answer.limit) if answer.type else None
+        problem = None
+        if answer.type:
+            problem = ApiError(
+                answer.type, answer.detail, answer.may_have_committed, limit=answer.limit
+            )
         direct = self._direct.get(answer.request)
         if direct is not None and not direct.done():
             if problem:

@@ -170,7 +170,13 @@ class Control:
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
                 responses = [
-                    frames.Answer(frame.request, rejected.problem, str(rejected), rejected.limit)
+                    frames.Answer(
+                        frame.request,
+                        rejected.problem,
+                        str(rejected),
+                        rejected.limit,
+                        rejected.has_changed,
+                    )
                 ]
             for response in responses:
                 self._send(frame.worker, response)
@@ -181,7 +187,7 @@ class Control:
         operator, because a bug in a view must not end the node."""
         if isinstance(error, Rejected):
             detail = with_names(str(error), self._node.names.shown())
-            return Rejected(detail, error.problem, limit=error.limit)
+            return Rejected(detail, error.problem, limit=error.limit, has_changed=error.has_changed)
         log.error("control request failed", exc_info=error)
         return Rejected("the node could not answer; see its log", "internal-error")
 

@@ -31,7 +31,7 @@ from protocol.state.replica import Replica
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.common.machine import clock, threads
 from runtime.common.machine.directories import Directories, ReplicaFiles
-from runtime.common.machine.reserve import DiskReserve
+from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages import boltdb
 from runtime.common.pages.snapshot_files import snapshot_bytes, snapshot_index
 from runtime.node.history import comparison
@@ -104,9 +104,6 @@ class Archiver:
         self._keep_s = keep_s
         self._threads = trio.CapacityLimiter(THREADS)
         self._long_threads = trio.CapacityLimiter(THREADS)
-        self._compared_bytes = 0
-        """The temporary disk space, in bytes, that all running calls of :meth:`compare` may need
-        together."""
         self._held_snapshots: list[str] = []
         """The incarnations whose Raft snapshots must not change, because a checkpoint may be made
         of them. Each is listed once for every task that needs this."""
@@ -449,23 +446,21 @@ class Archiver:
         snapshot's position, there is nothing to compare, and only a warning is logged."""
         history = self.history(files.incarnation)
         generation = self._directories.generation(files) or 0
-        # The copy has a write-ahead log while writes are replayed into it.
-        needed = 2 * snapshot_bytes(files)
-        self._compared_bytes += needed
         try:
-            has_room = self._reserve.spare() >= self._compared_bytes
             await self.archive(files.name, history.id, generation, snapshot_index(files), False)
             async with self.files_lock(history.id):
-                compare = partial(comparison.compare, has_room=has_room)
-                await self.long_thread(compare, history, files, generation, threads.check_cancelled)
+                # The copy has a write-ahead log while writes are replayed into it.
+                with Reservation(self._reserve, "background", copies=2) as room:
+                    poll = threads.check_cancelled
+                    await self.long_thread(
+                        comparison.compare, history, files, generation, room, poll
+                    )
         except (ReplayFailed, ValueError) as error:
             # History has the writes, so the snapshot must not be accepted unchecked. The next start
             # of the replica tries again.
             raise OSError(f"its snapshot cannot be compared with its history: {error}") from None
         except HistoryError as error:
             log.warning("snapshot not compared", database=files.name, because=str(error))
-        finally:
-            self._compared_bytes -= needed
 
     # Around each snapshot (H2).
 
@@ -566,7 +561,8 @@ class Archiver:
         async with self.files_lock(history.id):
             poll = threads.check_cancelled
             self.announce(
-                history.id, await self.long_thread(history.compact, position, cutoff, poll)
+                history.id,
+                await self.long_thread(history.compact, position, cutoff, self._reserve, poll),
             )
 
 

@@ -34,6 +34,7 @@ from typing import Final, TypeVar
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.common.machine import clock
 from runtime.common.machine.directories import ReplicaFiles, sync_directory, sync_file
+from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages import boltdb, outer
 from runtime.common.pages.layout import empty_file
 from runtime.common.pages.snapshot_files import snapshot_bytes, snapshot_end, snapshot_file
@@ -529,18 +530,31 @@ class History:
             )
 
     def materialize(
-        self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
+        self, origin: Origin, path: Path, room: Reservation, poll: Callable[[], None] = lambda: None
     ) -> None:
         """Build the SQLite file that rqlited had at ``origin`` (the outer file), in WAL mode, and
         atomically put it at ``path``. The file is synced, but its directory is not. ``poll`` is
         called often, and may raise to cancel. Raises :class:`Gap`, :class:`Damaged` and
-        :class:`ReplayFailed`."""
+        :class:`ReplayFailed`.
+
+        The file's space is first claimed in ``room``, which afterwards holds that of its further
+        copies. If the disk lacks it, this raises :class:`InsufficientSpace`, and leaves no file."""
         plan = self.timeline().plan(origin)
+        estimate = self.size(origin)
+        room.claim(estimate)
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
             file = Path(scratch, "db.sqlite").absolute()
+
+            def on_progress() -> None:
+                # The estimate is far too low if the writes compress well, so the claim grows with
+                # the file. A sparse file's size does not show how much of it has been written.
+                poll()
+                written = 512 * file.stat().st_blocks
+                room.claim(max(estimate, written), written)
+
             with file.open("xb") as into:
                 segments.read_pages(
-                    ((self.file(segment), segment) for segment in plan.chain), into, poll
+                    ((self.file(segment), segment) for segment in plan.chain), into, on_progress
                 )
             if file.stat().st_size:
                 # Set WAL mode in the header, because an imported file may use a rollback journal.
@@ -548,7 +562,9 @@ class History:
                     os.pwrite(into.fileno(), b"\2\2", 18)
             else:
                 file.write_bytes(empty_file())
-            replay.replay(file, self._commands(plan, poll))
+            replay.replay(file, self._commands(plan, on_progress))
+            size = file.stat().st_size
+            room.claim(size, written=size)
             sync_file(file)
             file.rename(path)
 
@@ -616,7 +632,9 @@ class History:
                         path.unlink()
         return needless
 
-    def compact(self, position: Position, cutoff: int, poll: Callable[[], None]) -> Segment | None:
+    def compact(
+        self, position: Position, cutoff: int, reserve: DiskReserve, poll: Callable[[], None]
+    ) -> Segment | None:
         """Build the database at ``position`` from this history, and store it as a new checkpoint.
         That is a full checkpoint if the previous full one is older than ``cutoff`` (Unix
         nanoseconds). Raises the same errors as :meth:`materialize`."""
@@ -631,8 +649,12 @@ class History:
             and not segment.empty
         ]
         latest = max((segment.time for segment in written or needed), default=0)
-        with segments.draft(self.path) as path:
-            self.materialize(origin, path, poll)
+        # The checkpoint is a second copy of the file.
+        with (
+            segments.draft(self.path) as path,
+            Reservation(reserve, "background", copies=2) as room,
+        ):
+            self.materialize(origin, path, room, poll)
             return self.store(path, position, latest, cutoff)
 
     def erase(self) -> None:

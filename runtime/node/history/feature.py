@@ -114,7 +114,7 @@ def add_history(
             histories,
             node.data_dir / DIRECTORY,
             applying=partial(_applying, state, supervisor),
-            spare=reserve.spare,
+            reserve=reserve,
             witness=Witness(node.data_dir, store),
             rolled_back=rolled_back,
             profile=profile,

@@ -27,7 +27,7 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Position
 from runtime.common.machine import clock, timeouts
 from runtime.common.machine.directories import Directories
-from runtime.common.machine.reserve import DiskReserve
+from runtime.common.machine.reserve import DiskReserve, InsufficientSpace
 from runtime.node.history import compaction
 from runtime.node.history.archiver import Archiver
 from runtime.node.history.directory import History
@@ -255,23 +255,18 @@ class Retention(Service):
                 more, head, usage = await archiver.thread(prune)
             deleted += more
             self._record_usage(history.id, usage)
-            if not again or head is None or self._reserve.spare() < 2 * self._size(history.id):
+            if not again or head is None:
                 break
             try:
                 await archiver.compact(history, head, cutoff)
+            except InsufficientSpace:
+                break
             except (HistoryError, OSError) as error:
                 if isinstance(error, Damaged):
                     archiver.discard(history, error)
                 log.warning("history not compacted", incarnation=history.id, because=str(error))
                 break
         return deleted
-
-    def _size(self, history: str) -> int:
-        """Return the size in bytes of the database's file on this node. If there is none, return
-        the size of its history, or 0 if that is small or unknown."""
-        replica = self._state.replicas.get(history)
-        size = replica and self._directories.replica(replica.internal, history).file_bytes
-        return size or self._usage.get(history, 0)
 
     def _record_usage(self, history: str, usage: int) -> None:
         if usage != self._usage.pop(history, None):

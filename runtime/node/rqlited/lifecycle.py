@@ -39,7 +39,7 @@ from runtime.common.machine.directories import (
     sync_directory,
 )
 from runtime.common.machine.ports import LOOPBACK
-from runtime.common.machine.reserve import DiskReserve
+from runtime.common.machine.reserve import DiskReserve, InsufficientSpace
 from runtime.common.pages import boltdb, outer
 from runtime.common.pages.log_check import LacksWrites
 from runtime.common.pages.snapshot_files import (
@@ -204,7 +204,8 @@ async def _write_directory(
             reserve.is_needed_by(run.spec.incarnation) and 2 * reserve.free() >= reserve.wanted
         )
         if shortage and not may_use_reserve:
-            cause = "disk"
+            is_first_start = materialize is not None and run.spec.generation == 1
+            cause = "no_room" if is_first_start else "disk"
             detail = shortage
         elif others := orphans.running(run.files):
             cause = "crashed"
@@ -217,7 +218,7 @@ async def _write_directory(
         cause = "origin_missing"
         detail = str(error)
     except OSError as error:
-        cause = "disk"
+        cause = "no_room" if isinstance(error, InsufficientSpace) else "disk"
         detail = _describe(error)
         await threads.run(bootstrap.delete_unfinished, run.files)
     return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)

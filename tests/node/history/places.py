@@ -25,7 +25,7 @@ from protocol.wire.records import (
     initial_record,
 )
 from runtime.common.machine.directories import Directories
-from runtime.common.machine.reserve import DiskReserve
+from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.sql import batch
 from runtime.node.history import segment as segments
 from runtime.node.history.directory import History
@@ -53,6 +53,10 @@ def write(index: int) -> Write:
     insert = f"CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES ({index})"
     fence = f"SELECT ? -- , epoch = 1, batches = max(batches, {index}) + 1 "
     return logged(index, [[fence, origins], [insert]])
+
+
+def any_room(directory: Path) -> Reservation:
+    return Reservation(DiskReserve(directory, 0), "required")
 
 
 def upto(last: int, more: Iterable[int] = ()) -> list[int]:

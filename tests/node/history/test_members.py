@@ -23,6 +23,7 @@ from runtime.node.history.errors import Gap
 from tests.cluster.actions import die
 from tests.common.sql.database import Database, Step, contents, plain, query
 from tests.launcher import Node, blocking
+from tests.node.history.places import any_room
 from tests.waits import until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -84,7 +85,7 @@ def snapshot(db: Database) -> None:
 
 
 def materialized(history: History, index: int, file: Path) -> dict[str, Any]:
-    history.materialize(Origin(history.id, Position(1, index)), file)
+    history.materialize(Origin(history.id, Position(1, index)), file, any_room(file.parent))
     with outer.opened(file) as restored:
         convert.unwrap(restored, inner := file.with_suffix(".inner"))
     with closing(plain(str(inner))) as connection:

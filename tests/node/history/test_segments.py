@@ -16,6 +16,7 @@ from runtime.node.history.errors import Damaged, Expired, Gap, NotYet
 from runtime.node.history.segment import Segment, Write
 from runtime.node.history.timeline import Timeline
 from tests.node.history.names import at, checkpoint, link, writes
+from tests.node.history.places import any_room
 
 TAIL = Segment("h", 1, 10, 14, "tail", 1, term=3)
 
@@ -81,7 +82,7 @@ def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:
     assert max(len(timeline.chain(segment)) for segment in timeline.checkpoints()) == CHAIN + 1
     assert history.usage() < 3 * len(files[1])
     for index, expected in files.items():
-        history.materialize(at(index), out := tmp_path / "out")
+        history.materialize(at(index), out := tmp_path / "out", any_room(tmp_path))
         assert out.read_bytes() == expected[:18] + b"\2\2" + expected[20:]
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from protocol.wire.records import Origin, Position
+from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.node.history.bucket.objects import Missing, Unavailable
 from runtime.node.history.bucket.prefix import Listing, Prefix
 from runtime.node.history.directory import History
@@ -19,9 +20,6 @@ from runtime.node.history.timeline import Timeline
 from runtime.node.rqlited import contents
 
 SCRATCH: Final = "restore-test"
-_ROOM: Final = 40
-"""A restore test is assumed to need this many bytes of free disk space for each compressed byte
-that it downloads."""
 
 
 class Inconclusive(Exception):
@@ -29,14 +27,16 @@ class Inconclusive(Exception):
     too full. That says nothing about whether the backup is intact."""
 
 
-def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int) -> Position:
+def run(
+    prefix: Prefix, history: str, least: Position, scratch: Path, reserve: DiskReserve
+) -> Position:
     """Check that a database can be restored from the bucket, and return the newest position that
     the bucket has of it. This blocks.
 
     Args:
         least: A position that was uploaded. The test fails if the bucket ends before it.
         scratch: A directory that does not exist, and is deleted afterwards.
-        spare: Bytes that may be written there.
+        reserve: That of the disk which has ``scratch``.
 
     Raises:
         HistoryError: The database cannot be restored.
@@ -50,7 +50,8 @@ def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int
             raise Gap(f"history ends before {least}")
 
         def rows(timeline: Timeline, position: Position) -> bytes:
-            return _rows(prefix, listing, timeline, Origin(history, position), scratch, spare)
+            with Reservation(reserve, "background") as room:
+                return _rows(prefix, listing, timeline, Origin(history, position), scratch, room)
 
         restored = {head: rows(whole, head)}
         for checkpoint in whole.checkpoints()[-1:]:
@@ -73,20 +74,23 @@ def run(prefix: Prefix, history: str, least: Position, scratch: Path, spare: int
 
 
 def _rows(
-    prefix: Prefix, listing: Listing, timeline: Timeline, origin: Origin, scratch: Path, spare: int
+    prefix: Prefix,
+    listing: Listing,
+    timeline: Timeline,
+    origin: Origin,
+    scratch: Path,
+    room: Reservation,
 ) -> bytes:
     """Restore the database at ``origin`` from the bucket into ``scratch``, and return a digest of
     its contents."""
     needed = timeline.plan(origin).segments
-    room = _ROOM * sum(listing[segment][0].size for segment in needed)
-    if room > spare:
-        raise Inconclusive(f"the disk lacks the {(room >> 20) + 1} MiB that the test may need")
+    room.claim(sum(listing[segment][0].size for segment in needed))
     history = History(scratch / origin.history)
     try:
         history.create()
         for segment in needed:
             prefix.get(listing[segment], history.file(segment))
-        history.materialize(origin, file := scratch / "restored.sqlite")
+        history.materialize(origin, file := scratch / "restored.sqlite", room)
         return contents.digest_of_file(file)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

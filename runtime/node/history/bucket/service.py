@@ -34,6 +34,7 @@ from protocol.report.advice import Finding
 from protocol.wire.records import Origin, Position
 from runtime.common.machine import clock, randomness
 from runtime.common.machine.directories import write_atomic
+from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, encryption, restore_test, rewriting
 from runtime.node.history.bucket.catalog import Catalog, Profile
@@ -142,7 +143,6 @@ class Bucket(Service):
     Args:
         directory: The local folder for this service's own files.
         applying: The generation of each database whose log this node applies, by incarnation.
-        spare: Returns the bytes that may be written to the disk.
         rolled_back: Ends the node if ``witness`` finds that its data directory was rolled back. It
             gets the evidence as text.
         profile: Returns the cluster's present credentials, and this node's settings.
@@ -158,7 +158,7 @@ class Bucket(Service):
         directory: Path,
         *,
         applying: Callable[[], Mapping[str, int]],
-        spare: Callable[[], int],
+        reserve: DiskReserve,
         witness: Witness,
         rolled_back: Callable[[str], None],
         profile: Callable[[], Profile],
@@ -171,7 +171,7 @@ class Bucket(Service):
         self._histories = histories
         self._directory = directory
         self._node = node
-        self._spare = spare
+        self._reserve = reserve
         self._tasks = tasks
         self._witness = witness
         self._rolled_back = rolled_back
@@ -655,11 +655,11 @@ class Bucket(Service):
                     raise Missing("the database was dropped")
                 return await thread(work, *arguments)
 
-        def expire(stale: bool, spare: int) -> None:
+        def expire(stale: bool) -> None:
             cutoff, _, bookmarks = window()
             head = compaction.stale_head(prefix.prune(history, cutoff, bookmarks), cutoff)
             if stale and head is not None:
-                rewriting.rebase(prefix, history, head, cutoff, scratch, spare)
+                rewriting.rebase(prefix, history, head, cutoff, scratch, self._reserve)
                 prefix.prune(history, cutoff, window().bookmarks)
 
         def plan() -> tuple[Listing, list[compaction.Merge]]:
@@ -673,14 +673,15 @@ class Bucket(Service):
             prefix.delete(listing, surplus)
             prefix.growth.compacted(history, len(listing) - len(surplus))
 
-        await locked(expire, history in self._stale, self._spare())
+        await locked(expire, history in self._stale)
         while True:
             listing, merges = await thread(plan)
             if not merges:
                 break
             for merge in merges:
-                spare = self._spare()
-                await locked(rewriting.merge, prefix, history, listing, merge, scratch, spare)
+                await locked(
+                    rewriting.merge, prefix, history, listing, merge, scratch, self._reserve
+                )
         await locked(thin)
 
     async def reencrypt(self, stored: Stored) -> None:
@@ -689,7 +690,7 @@ class Bucket(Service):
         object that was just deleted."""
         folder, _, rest = stored.name.partition("/")
         scratch = self._directory / rewriting.SCRATCH
-        replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._spare())
+        replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._reserve)
         if folder == "db":
             history = rest.partition("/")[0]
             is_dropped = history not in self._state.records
@@ -964,7 +965,7 @@ class Bucket(Service):
             sent[key] = max(
                 sent.get(key, NOTHING), span.sent if span.after < span.sent else NOTHING
             )
-        survey = await thread(self._read_survey, self._spare())
+        survey = await thread(self._read_survey, self._reserve.spare())
         heads = {origin.history: origin.position for _, origin in survey.databases}
         incomplete = [
             key for key in self._state.replicas if heads.get(key, NOTHING) < sent.get(key, NOTHING)
@@ -998,7 +999,7 @@ class Bucket(Service):
                 if (known := self._uploaded.get(history)) is None or history in self._erased:
                     return
                 test = partial(restore_test.run, self._prefix, history, known.through, scratch)
-                position = await thread(test, self._spare())
+                position = await thread(test, self._reserve)
         except restore_test.Inconclusive as error:
             log.warning("restore not tested", incarnation=history, because=str(error))
             self._skipped_tests[history] = str(error)

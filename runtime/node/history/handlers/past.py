@@ -461,5 +461,6 @@ def explained() -> Generator[None]:
     except errors.HistoryError as error:
         raise Rejected(str(error), "storage-failed") from None
     except OSError as error:
-        problem = "storage-low" if error.errno == errno.ENOSPC else "storage-failed"
-        raise Rejected(f"this node's disk has failed: {error.strerror}", problem) from None
+        if error.errno == errno.ENOSPC:
+            raise Rejected(str(error.strerror), "storage-low") from None
+        raise Rejected(f"this node's disk has failed: {error.strerror}", "storage-failed") from None

@@ -102,8 +102,9 @@ class Serving(Service):
             size: The database's size in bytes, if the caller knows it.
 
         Raises:
-            Rejected: ``may-have-committed`` if it does not wake, or is new and does not fit. That
-                is the type after which no client repeats a request as if nothing had happened.
+            Rejected: ``storage-low`` if it does not fit, and ``may-have-committed`` if it does not
+                wake for another reason. After both, no client repeats the request as if nothing had
+                happened.
         """
         records = self._node.state.records
         if (record := records.get(incarnation)) is None:
@@ -118,9 +119,11 @@ class Serving(Service):
             raise Rejected(
                 f"{done}, but it was not started, because its members' disks have no room for "
                 f"twice its {size // 10**6} MB. Drop it, or make room before you use it",
-                "may-have-committed",
+                "storage-low",
+                has_changed=True,
             )
         cause = ""
+        problem = ""
         with self.step(record.creation.label, "starting it"):
             for attempt in range(_WAKES):
                 await trio.sleep(_WAKE_PAUSE_S if attempt else 0)
@@ -128,7 +131,8 @@ class Serving(Service):
                 if answer.problem is None or incarnation not in records:
                     return
                 cause = f"{answer.problem}: {answer.detail}"
-        raise Rejected(f"{done}, but it does not serve yet ({cause})", "may-have-committed")
+                problem = "storage-low" if answer.problem == "storage-low" else "may-have-committed"
+        raise Rejected(f"{done}, but it does not serve yet ({cause})", problem, has_changed=True)
 
     async def _prebuild(
         self, record: Record, generation: Generation, sources: tuple[str, ...], size: int

@@ -19,6 +19,7 @@ from runtime.node.history.bucket.prefix import Prefix
 from runtime.node.history.directory import History
 from runtime.sandbox.files.export import export
 from tests.launcher import APP, Node
+from tests.node.history.places import any_room
 from tests.waits import until_asleep
 
 ROWS = "SELECT n FROM t ORDER BY n"
@@ -67,7 +68,7 @@ def restorable(directory: Path, url: str) -> dict[str, list[Any]]:
         (history := History(spool / origin.history)).create()
         for segment, copies in prefix.listing(origin.history).items():
             prefix.get(copies, history.file(segment))
-        history.materialize(origin, restored := spool / f"{database.name}.outer")
+        history.materialize(origin, restored := spool / f"{database.name}.outer", any_room(spool))
         with outer.opened(restored) as file:
             export(file, plain := restored.with_suffix(".sqlite"))
         found[database.name] = rows_of(plain)

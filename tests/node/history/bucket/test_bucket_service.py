@@ -13,6 +13,7 @@ from trio.testing import MockClock
 from protocol.effects import Upload
 from protocol.wire.records import Position
 from runtime.common.machine import clock, threads
+from runtime.common.machine.reserve import DiskReserve
 from runtime.common.trust.credentials import Credentials
 from runtime.node.history.bucket import service
 from runtime.node.history.bucket.catalog import Catalog, Profile
@@ -74,7 +75,7 @@ def start(
         place.histories,
         cluster.directory / service.DIRECTORY,
         applying=dict,
-        spare=lambda: 1 << 30,
+        reserve=DiskReserve(cluster.directory, 0),
         witness=Witness(cluster.directory, STORE),
         rolled_back=evidence.append,
         profile=lambda: Profile(Credentials("c" * 32, b"key", ()), (), 0),
@@ -148,7 +149,9 @@ async def test_expired_writes_that_a_member_uploads_after_their_checkpoint_do_no
     prefix = Prefix(objects(directory))
     coordinator, late = cluster.places["a"], cluster.places["b"]
     coordinator.archive(1, 9)
-    base = coordinator.own.compact(Position(1, 9), 0, lambda: None)
+    base = coordinator.own.compact(
+        Position(1, 9), 0, DiskReserve(cluster.directory, 0), lambda: None
+    )
     assert base is not None
     prefix.put(ID, base, coordinator.own.file(base))
     late.archive()

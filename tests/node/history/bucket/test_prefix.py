@@ -21,6 +21,7 @@ from protocol.wire.records import (
     Preference,
     initial_record,
 )
+from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, rewriting
 from runtime.node.history.bucket.catalog import Catalog, Database
@@ -214,7 +215,7 @@ def test_H8_objects_are_not_deleted_in_favour_of_a_damaged_one(
     def compact() -> None:
         listing = prefix.listing(ONE)
         (merge,) = compaction.merges(Timeline(ONE, listing), {}, compaction.Window(0, 1000, []))
-        rewriting.merge(prefix, ONE, listing, merge, tmp_path / "scratch", 1 << 30)
+        rewriting.merge(prefix, ONE, listing, merge, tmp_path / "scratch", DiskReserve(tmp_path, 0))
 
     with pytest.raises(BucketError, match="is damaged"):
         compact()
