@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from itertools import pairwise
 from pathlib import Path
 from signal import Signals
@@ -486,6 +486,22 @@ async def _sandboxes_ready(world: World) -> None:
         while "TIMEOUT" in (await client.post("/db/nothing/v1/execute", json=body)).text.upper():
             pass
     engine.frames[:] = [frame for frame in engine.frames if not isinstance(frame, DatabaseRequest)]
+
+
+async def client_of_each_worker(
+    world: World, stack: AsyncExitStack
+) -> dict[psutil.Process, httpx.AsyncClient]:
+    """Return for each worker a client whose one connection that worker has accepted."""
+    clients: dict[psutil.Process, httpx.AsyncClient] = {}
+    limits = httpx.Limits(max_connections=1, keepalive_expiry=None)
+    while len(clients) < len(world.workers()):
+        client = await stack.enter_async_context(world.client(limits=limits))
+        stream = (await client.get("/healthz")).extensions["network_stream"]
+        address = stream.get_extra_info("client_addr")
+        for worker in world.workers():
+            if any(connection.raddr == address for connection in worker.net_connections("tcp")):
+                clients.setdefault(worker, client)
+    return clients
 
 
 async def in_flight(world: World) -> Used:

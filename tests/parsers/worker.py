@@ -45,7 +45,14 @@ def _outcome(request: Request) -> Outcome:
     return outcome
 
 
+class _Sessions:
+    async def close(self, *_: object) -> None:
+        pass
+
+
 class _Executor:
+    sessions = _Sessions()
+
     async def execute(self, _call: Call, request: Request, *_: object) -> Outcome:
         outcome = _outcome(request)
         if (step := request.step) is not None:

@@ -36,6 +36,7 @@ from runtime.common.sql.messages import BEHIND
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.pool import files
+from runtime.gateway.pool.budgets import while_wanted
 
 _TRIES: Final = 3
 """How many times an import into an existing, empty database is tried. An attempt fails if the
@@ -72,7 +73,8 @@ class Imports:
                 await self._receive(upload, directory / uploads.UPLOADED)
                 call = call.with_timeout(call.timeout_s, asyncio.get_running_loop().time())
                 foreign_keys = await self._check_target(call, options)
-                findings = await self._build(call, directory, foreign_keys=foreign_keys)
+                async with while_wanted([call]):
+                    findings = await self._build(call, directory, foreign_keys=foreign_keys)
                 staged = await self._operate(
                     call, operations.STAGE_IMPORT, name, upload=directory.name
                 )
@@ -224,8 +226,8 @@ class Imports:
     ) -> bytes:
         """Run one of the node's import operations, as the node itself."""
         if operation is not operations.END_IMPORT:
-            # The cleanup must run even if the credential was revoked.
-            call.caller.check()
+            # The cleanup must run even if the client has left, or its credential was revoked.
+            call.check()
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | members)
         return await self.sql.queues.operate(operation, as_node, arguments)

@@ -92,6 +92,7 @@ class Management:
             raise ApiError("busy", "too many of these requests are waiting: retry later") from None
         began = loop.time()
         try:
+            call.check()  # The client may have left while it waited.
             return await self._queues.operate(operation, call, arguments)
         finally:
             loop.call_later(min(loop.time() - began, LONGEST_REST_S), lock.release)

@@ -257,11 +257,7 @@ async def _on_database(
         session = outcome.session or ""
         if not session or _digest(outcome) != earlier_step.digest:
             if session:
-                closing = replace(
-                    request, statements=[], step=Step(session, number + 1, close=True)
-                )
-                with suppress(ApiError):  # The session then ends by its timeout.
-                    await executor.execute(repeating, replace(closing, fetch=0))
+                await executor.sessions.close(call, request.database, session, number)
             return _complete_outcome(request, Outcome([], _CONFLICT, request.state), [])
     return await executor.execute(
         call, replace(request, step=replace(request.step, session=session))

@@ -158,7 +158,7 @@ class _Revert:
         await self._plan(batches=0)
 
         self.doing = "waiting for the write lock"
-        await writer.acquire(call.deadline)
+        await writer.acquire([call])
         try:
             reply = await writer.run(call, self._permit, self._apply)
             if reply.outcomes[0].stored is not None:

@@ -23,8 +23,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 from attrs import define
@@ -248,6 +248,31 @@ def unwanted(calls: Sequence[Call]) -> ApiError | None:
         else:
             return None
     return problem
+
+
+@asynccontextmanager
+async def while_wanted(calls: Sequence[Call]) -> AsyncGenerator[None]:
+    """Cancel the enclosed block, and raise the error of :func:`unwanted`, once no client waits for
+    any of these calls. That is checked only every :data:`LONG_S`. ``calls`` may grow meanwhile."""
+    loop = asyncio.get_running_loop()
+    scope = asyncio.timeout(None)
+    problem: ApiError | None = None
+
+    def poll() -> None:
+        nonlocal problem, timer
+        if (problem := unwanted(calls)) is None:
+            timer = loop.call_later(LONG_S, poll)
+        else:
+            scope.reschedule(loop.time())
+
+    timer = loop.call_later(LONG_S, poll)
+    try:
+        async with scope:
+            yield
+    except TimeoutError as timeout:
+        raise problem or timeout from None
+    finally:
+        timer.cancel()
 
 
 def _holders(account: Account) -> tuple[str, Tenant, Account]:

@@ -337,7 +337,7 @@ async def test_only_writes_that_cannot_be_repeated_wait_for_a_new_leader(leader:
         leader.apply(statements)
         leader.has_quorum = False
         leader.deliver = leader.apply
-        session = result_of(leader.writer.acquire(leader.call().deadline))
+        session = result_of(leader.writer.acquire([leader.call()]))
         later.extend([leader.insert(3), asyncio.create_task(session)])
         return [{"error": "disk I/O error"}]
 
@@ -423,7 +423,7 @@ async def test_R37_stages_extend_a_deadline_while_they_progress_and_are_wanted(
 
     leader.deliver = slowly
     monkeypatch.setattr(clock, "monotonic", lambda: time.monotonic() + stage_s * len(sent))
-    await writer.acquire(call.deadline)
+    await writer.acquire([call])
     reply = await writer.run(call, leader.permit, insert)
     commit = writer.commit(call, leader.permit, reply.changes, [], [], effect=None)
     assert await result_of(commit) == expected
@@ -433,6 +433,27 @@ async def test_R37_stages_extend_a_deadline_while_they_progress_and_are_wanted(
 
 
 # Sessions and maintenance.
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+@in_asyncio
+async def test_waiter_whose_client_leaves_just_before_its_turn_passes_the_lock_on(
+    leader: Leader, is_repeated: bool
+) -> None:
+    writer = leader.writer
+    caller = Caller("shop", validity=Validity(math.inf))
+    calls = [replace(leader.call(), caller=caller)]
+    await writer.acquire([leader.call()])
+    waiter = asyncio.create_task(result_of(writer.acquire(calls)))
+    await asyncio.sleep(0)
+    calls[0].ticket.cancelled = CLIENT_LEFT
+    if is_repeated:
+        calls.append(replace(leader.call(), caller=caller))
+    writer.release()
+    assert await waiter == ("ok" if is_repeated else "rejected")
+    if is_repeated:
+        writer.release()
+    assert await leader.insert(1) == "ok"
 
 
 @pytest.mark.parametrize("expected", ["ok", "quota-reached", "storage-low", "unauthorized"])
@@ -448,9 +469,9 @@ async def test_session_excludes_other_writers_and_is_checked_at_its_commit(
             SandboxJob("", [request("INSERT INTO t VALUES (1, 0)")], position)
         )
 
-    await writer.acquire(call.deadline)
+    await writer.acquire([call])
     reply = await writer.run(call, leader.permit, insert)
-    assert await result_of(writer.acquire(time.monotonic())) == "conflict"
+    assert await result_of(writer.acquire([leader.call(seconds=0)])) == "conflict"
     assert await leader.insert(2, seconds=0.01) == "query-timeout"
     assert not writer.contended
     leader.revoked = expected == "unauthorized"

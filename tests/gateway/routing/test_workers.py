@@ -12,7 +12,15 @@ import pytest
 import trio
 
 from protocol.workers import WorkerLeft
-from tests.gateway.gateway_world import World, keyed, kind_of, one_database, post, rows
+from tests.gateway.gateway_world import (
+    World,
+    client_of_each_worker,
+    keyed,
+    kind_of,
+    one_database,
+    post,
+    rows,
+)
 from tests.gateway.transaction import Transaction
 
 pytestmark = pytest.mark.real
@@ -26,15 +34,7 @@ Clients = dict[psutil.Process, httpx.AsyncClient]
 async def several(directory: Path) -> AsyncIterator[tuple[World, Clients]]:
     """A counter, and for each worker a client whose one connection that worker has accepted."""
     async with one_database(directory, workers=WORKERS) as world, AsyncExitStack() as stack:
-        clients: Clients = {}
-        limits = httpx.Limits(max_connections=1, keepalive_expiry=None)
-        while len(clients) < WORKERS:
-            client = await stack.enter_async_context(world.client(limits=limits))
-            stream = (await client.get("/healthz")).extensions["network_stream"]
-            address = stream.get_extra_info("client_addr")
-            for worker in world.workers():
-                if any(connection.raddr == address for connection in worker.net_connections("tcp")):
-                    clients.setdefault(worker, client)
+        clients = await client_of_each_worker(world, stack)
         first, *_ = clients.values()
         await post(first, "exec", sql="CREATE TABLE t (n); INSERT INTO t VALUES (0)")
         yield world, clients

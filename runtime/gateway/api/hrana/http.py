@@ -26,7 +26,7 @@ from runtime.gateway.api.endpoint import Endpoint, begin_call, error_headers
 from runtime.gateway.api.hrana import baton, legacy, messages
 from runtime.gateway.api.hrana.messages import Error, decode, violation
 from runtime.gateway.api.hrana.runs import Runs
-from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entries
+from runtime.gateway.api.hrana.stream import Stream, Texts, cursor_entries
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.scheduler import ANONYMOUS, SMALL
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, continues
@@ -201,7 +201,11 @@ class Http:
             stream.receive(call)
             return stream, texts
 
-        def response_start(saved: Saved | None, texts: Texts) -> bytes:
+        async def response_start(stream: Stream, texts: Texts, *, closed: bool = False) -> bytes:
+            if exchange.disconnected:
+                # Only this response's baton could continue the stream, or end its session.
+                await stream.close()
+            saved = None if closed else stream.saved
             written = b'"%b"' % baton.write(credential, name, saved, texts) if saved else b"null"
             return b'{"baton":%b,"base_url":null' % written
 
@@ -213,7 +217,7 @@ class Http:
                 stream, texts = open_stream(pipeline.baton)
                 results, closed = await self._pipeline(call, pipeline, stream, texts)
                 answer = b'%b,"results":[%b]}' % (
-                    response_start(None if closed else stream.saved, texts),
+                    await response_start(stream, texts, closed=closed),
                     b",".join(results),
                 )
             elif operation.endswith("cursor"):
@@ -224,8 +228,8 @@ class Http:
                 # The baton is the first line of the response, but depends on the outcome. So the
                 # whole batch runs before anything is sent.
                 entries = await cursor_entries(stream, request)
+                lines = [await response_start(stream, texts) + b"}", *islice(entries, _ENTRIES)]
                 exchange.begin(200, "application/x-ndjson")
-                lines = [response_start(stream.saved, texts) + b"}", *islice(entries, _ENTRIES)]
                 while lines:
                     piece, lines = b"\n".join([*lines, b""]), [*islice(entries, _ENTRIES)]
                     await exchange.write(piece, last=not lines)

@@ -43,6 +43,7 @@ class Runs:
     def __init__(self, config: WorkerConfig, executor: Executor, scheduler: Scheduler) -> None:
         self.config = config
         self._executor = executor
+        self.sessions = executor.sessions
         self.scheduler = scheduler
         self._id = secrets.token_hex(8)
         self._serials = itertools.count(1)
