@@ -1,11 +1,11 @@
-"""Runs HAProxy with the shipped file, in which only addresses and names are replaced."""
+"""Runs HAProxy or nginx with its shipped file, in which only addresses and names are replaced."""
 
 from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -16,10 +16,27 @@ from tests.gateway.tls_world import Authority
 from tests.ports import free_port
 from tests.waits import listening, until
 
-LOG: Final = "haproxy.log"
-"""The file with HAProxy's warnings, which show each node that it has marked down."""
+LOG: Final = "balancer.log"
+"""The file with the balancer's warnings, which show each node that it has marked down."""
 HOST: Final = "gateway.test"
 """The name that the gateways' certificate must have."""
+_NGINX_MAIN: Final = """
+daemon off;
+master_process off;
+pid nginx.pid;
+error_log stderr warn;
+events {}
+http {
+    access_log off;
+    client_body_temp_path temporary;
+    proxy_temp_path temporary;
+    fastcgi_temp_path temporary;
+    uwsgi_temp_path temporary;
+    scgi_temp_path temporary;
+    include nginx.conf;
+}
+"""
+"""The file that includes the shipped one. It keeps nginx in one process and one directory."""
 
 
 class Target(Protocol):
@@ -28,27 +45,51 @@ class Target(Protocol):
     gateway: str
 
 
-@contextmanager
-def haproxy(directory: Path, nodes: Sequence[Target], authority: Authority) -> Generator[str]:
+def haproxy(
+    directory: Path, nodes: Sequence[Target], authority: Authority
+) -> AbstractContextManager[str]:
     """Balance three nodes with TLS, and yield the URL. The files go into ``directory``."""
-    program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
-    assert program is not None, "haproxy is not installed: run `make test-tools`"
+    names = {f"verifyhost db{number}": f"verifyhost {HOST}" for number in (1, 2, 3)}
+    command = ["haproxy", "-f", "haproxy.cfg", "-db"]
+    return _balance(command, "haproxy.cfg", names, directory, nodes, authority)
+
+
+def nginx(
+    directory: Path, nodes: Sequence[Target], authority: Authority
+) -> AbstractContextManager[str]:
+    """Like :func:`haproxy`."""
+    (directory / "main.conf").write_text(_NGINX_MAIN)
+    command = ["nginx", "-p", str(directory), "-c", "main.conf", "-e", "stderr"]
+    return _balance(command, "nginx.conf", {"db.example.org": HOST}, directory, nodes, authority)
+
+
+@contextmanager
+def _balance(
+    command: Sequence[str],
+    file: str,
+    names: Mapping[str, str],
+    directory: Path,
+    nodes: Sequence[Target],
+    authority: Authority,
+) -> Generator[str]:
+    name, *arguments = command
+    program = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    assert program is not None, f"{name} is not installed: run `make test-tools`"
     port = free_port()
-    replacements = {"bind 127.0.0.1:8080": f"bind 127.0.0.1:{port}"}
+    replacements = {"127.0.0.1:8080": f"127.0.0.1:{port}", **names}
     for number, node in enumerate(nodes, 1):
-        address = httpx.URL(node.gateway).netloc.decode()
-        replacements[f"10.0.0.{number}:9443"] = f"{address}"
-        replacements[f"verifyhost db{number}"] = f"verifyhost {HOST}"
-    text = (REPOSITORY / "configs/install/haproxy.cfg").read_text()
+        replacements[f"10.0.0.{number}:9443"] = httpx.URL(node.gateway).netloc.decode()
+    text = (REPOSITORY / "configs/install" / file).read_text()
     for shipped, ours in replacements.items():
-        assert shipped in text, f"haproxy.cfg no longer has {shipped!r}"
+        assert shipped in text, f"{file} no longer has {shipped!r}"
         text = text.replace(shipped, ours)
-    (directory / "haproxy.cfg").write_text(text)
+    (directory / file).write_text(text)
     (directory / "torpor-ca.pem").write_text(authority.certificate())
-    command = [program, "-f", "haproxy.cfg", "-db"]
     with (
         (directory / LOG).open("wb") as log,
-        subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stderr=log) as process,
+        subprocess.Popen(
+            [program, *arguments], cwd=directory, stdin=subprocess.DEVNULL, stderr=log
+        ) as process,
     ):
         try:
             until(lambda: listening(port))

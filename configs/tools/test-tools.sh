@@ -1,8 +1,8 @@
 #!/bin/sh
 # Provides the programs that only tests need: test-tools.sh VENV. Chromium opens the console, promtool
 # validates metrics, alerts and the dashboard, Prometheus fires the alerts, systemd-analyze checks the
-# unit, SeaweedFS (weed) is an S3 server, HAProxy is the guide's
-# load balancer, sqlite3 is the oracle of imports, strace makes a process's fsync hang, and PostgreSQL
+# unit, SeaweedFS (weed) is an S3 server, HAProxy and nginx are the guide's
+# load balancers, sqlite3 is the oracle of imports, strace makes a process's fsync hang, and PostgreSQL
 # is the baseline of a benchmark. Those on PATH are used as they are.
 set -eu
 
@@ -28,9 +28,9 @@ if ! has postgres && ! ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1; th
     ln -sf ../postgresql/bin/postgres "$bin/postgres"
 fi
 
-has chromium && has haproxy && has prometheus && has promtool && has sqlite3 && has strace && has systemd-analyze && exit
+has chromium && has haproxy && has nginx && has prometheus && has promtool && has sqlite3 && has strace && has systemd-analyze && exit
 if ! has apt-get || [ "$(id -u)" != 0 ]; then
-    echo "torpor: the tests need the programs of these packages: chromium, haproxy, prometheus (with promtool), sqlite3, strace and systemd" >&2
+    echo "torpor: the tests need the programs of these packages: chromium, haproxy, nginx, prometheus (with promtool), sqlite3, strace and systemd" >&2
     exit 1
 fi
 
@@ -39,12 +39,19 @@ for program in chromium haproxy sqlite3 strace; do
     has $program || DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends $program
 done
 has systemd-analyze || DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends systemd
-if ! has prometheus || ! has promtool; then # unpacked, since its package would start a server
-    place=$(mktemp -d)
-    trap 'rm -rf "$place"' EXIT
-    cd "$place"
+
+# These packages are only unpacked, since installing them would start a server.
+place=$(mktemp -d)
+trap 'rm -rf "$place"' EXIT
+cd "$place"
+if ! has nginx; then
+    apt-get download -qq nginx
+    dpkg-deb --extract ./nginx_*.deb .
+    mv usr/sbin/nginx "$bin"
+fi
+if ! has prometheus || ! has promtool; then
     apt-get download -qq prometheus
     apt-get download -qq promtool 2>/dev/null || true # a package of its own only in later releases
-    for package in ./*.deb; do dpkg-deb --extract "$package" .; done
+    for package in ./prom*.deb; do dpkg-deb --extract "$package" .; done
     mv usr/bin/prometheus usr/bin/promtool "$bin"
 fi

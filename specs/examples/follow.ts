@@ -17,7 +17,7 @@ function handle({ op, table, key }: Change) {
 let after = existsSync(file) ? readFileSync(file, "utf8") : "";
 while (true) {
   // JavaScript would round an integer beyond 2^53, so such keys and values are requested as text.
-  const query = new URLSearchParams({ database, after, wait: "60", big_integers: "text" });
+  const query = new URLSearchParams({ database, after, wait: "25", big_integers: "text" });
   const response = await fetch(`${TORPOR_URL}/v1/database/changes?${query}`, {
     headers: { Authorization: `Bearer ${TORPOR_KEY}` },
   }).catch(() => undefined);

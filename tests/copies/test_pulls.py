@@ -112,6 +112,20 @@ def test_revocation_ends_a_long_poll(tenant: Tenant) -> None:
         assert poll.result().status_code == 401
 
 
+@pytest.mark.long
+def test_long_polls_end_long_before_the_wait_that_their_clients_ask_for(tenant: Tenant) -> None:
+    node = tenant.nodes[0]
+    tenant.database.execute(TABLE)
+    copy = MemoryCopy()
+    sync(copy, node)
+    cursor = tenant.database.changes().cursor
+    with ThreadPoolExecutor() as pool:
+        pulled = pool.submit(pull, node, copy.request() + integer(4, 300_000))
+        followed = pool.submit(tenant.database.changes, cursor, wait=300)
+        assert pulled.result(30).status_code == 200
+        assert followed.result(5).batches == ()
+
+
 def test_clients_that_never_read_do_not_stop_another_tenants_copy(tenant: Tenant) -> None:
     node = tenant.nodes[0]
     names = [NAME, *(f"slow{number}" for number in range(6))]

@@ -11,7 +11,6 @@ import termios
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Any
 
 import uvloop
@@ -93,6 +92,7 @@ def serve(
     limit: int = 1000,
     tls: ssl.SSLContext | None = None,
     stopped_clock: bool = False,
+    websockets: Callable[..., Any] = lambda _path, _headers: None,
 ) -> Iterator[Served]:
     listener = socket.socket()
     listener.setblocking(False)
@@ -104,8 +104,12 @@ def serve(
     loop = Loop()
     loop.stopped_at = loop.time() if stopped_clock else None
 
+    def make(owner: Any) -> Connection:
+        connection = Connection(asgi.mount(app), client_timeout, owner)
+        connection.websockets = websockets
+        return connection
+
     async def run() -> None:
-        make = partial(Connection, asgi.mount(app), client_timeout)
         accepting = Listener(listener, make, lambda: tls, limit, Log("error", 0))
         made.append(Served(listener.getsockname(), loop, Server([accepting]), accepting))
         ready.set()

@@ -26,7 +26,7 @@ from torpor.blocking_io import (
 from torpor.blocking_transport import Transport
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.changes import Batch, Change, Changes, Preview, Reverted, WrittenRows
-from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError, Unavailable
+from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError
 from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
 from torpor.session import Exchange, TransactionSession
 from torpor.sockets import default_tls
@@ -627,7 +627,8 @@ class Database:
         Args:
             after: The cursor from the previous call. Without it, the result has no changes, only a
                 cursor for the present state. Get that cursor first, and then read the tables.
-            wait: Seconds to wait if there is no change yet. At most 300.
+            wait: Seconds to wait if there is no change yet. A gateway waits for at most 25, so call
+                this in a loop.
 
         Raises:
             CursorReset: The changes since this cursor are not available. Get a new cursor, and then
@@ -645,8 +646,8 @@ class Database:
             args: Its arguments, as a sequence or a mapping.
 
         Raises:
-            TorporError: As for :meth:`query`. A change of leader or a restore does not end the
-                iteration.
+            TorporError: As for :meth:`query`. A change of leader, a restore or a rate limit does
+                not end the iteration.
         """
         cursor = None
         last_result = None
@@ -663,7 +664,9 @@ class Database:
                 cursor = new_changes.cursor
             except CursorReset:
                 cursor = None
-            except Unavailable:
+            except TorporError as error:
+                if not changes.is_transient(error):
+                    raise
                 sleep(changes.RETRY_S)
 
     def position(self, at: Point = "now", *, timeout: float | None = None) -> str:
@@ -991,7 +994,7 @@ class Client:
 
         If a database has no cursor, or its cursor was reset, its first change is a ``reload``,
         which asks you to read its tables. The changes that follow may include some that your read
-        has already seen.
+        has already seen. A rate limit only slows the iteration down.
 
         Args:
             match: The names of the databases, with ``*`` for any characters.
@@ -1021,15 +1024,15 @@ class Client:
                     # the token and responds at once. Without a pause, this loop would spin.
                     should_pause = changed.all and bool(token)
                     token = changed.token
-            except Unavailable:
-                if not forever:
+            except TorporError as error:
+                if not changes.is_transient(error, forever=forever):
                     raise
                 should_pause = True
             for name in sorted(due):
                 try:
                     next_changes = self.next_changes(name, last_cursors.get(name))
-                except Unavailable:
-                    if not forever:
+                except TorporError as error:
+                    if not changes.is_transient(error, forever=forever):
                         raise
                     should_pause = True
                     continue

@@ -12,10 +12,12 @@ from attrs import frozen
 
 from torpor import calls
 from torpor.calls import Call, Key
+from torpor.errors import TorporError, Unavailable
 from torpor.values import Arguments, Value, json_of
 
-WAIT_S: Final = 120.0
-"""The seconds for which one long poll of ``follow`` or ``live`` waits for a change."""
+WAIT_S: Final = 25.0
+"""The seconds for which one long poll of ``follow`` or ``live`` waits for a change. Proxies give up
+on a silent request after 30 or 60 s by default."""
 RETRY_S: Final = 1.0
 """The seconds for which ``follow`` and ``live`` pause before they try again."""
 
@@ -178,6 +180,12 @@ def revert(
 def revert_progress(database: str) -> Call[str]:
     path = f"/v1/database/revert-progress?{urlencode({'database': database})}"
     return Call("GET", path, lambda body: orjson.loads(body)["doing"])
+
+
+def is_transient(error: TorporError, *, forever: bool = True) -> bool:
+    """Return whether a consumer of the change feed pauses and tries again after this error. It
+    always does so at a rate limit, but in an outage only if it runs ``forever``."""
+    return error.type == "rate-limited" or (forever and isinstance(error, Unavailable))
 
 
 def since(database: str, after: str | None, wait: float) -> Call[Changes]:

@@ -16,6 +16,7 @@ import orjson
 from attrs import define, field
 from msgspec.structs import replace
 
+from runtime.common.operations.changes import LONG_POLL_S
 from runtime.common.operations.declaration import Operation
 from runtime.common.requests.calls import Call
 from runtime.common.requests.problems import ApiError
@@ -52,6 +53,7 @@ class Polls:
             return await self._queues.operate(operation, call, arguments)
         call.check()
         loop = asyncio.get_running_loop()
+        arguments = orjson.dumps(options | {"wait": min(options["wait"], LONG_POLL_S)})
         key = (operation.name, arguments, call.caller.who)
         if (poll := self._polls.get(key)) is None:
             # The shared poll must go on if the credential of its first caller is revoked. `_sweep`

@@ -25,6 +25,11 @@ from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import PIECE
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
 
+_PAUSE_S: Final = 0.1
+_LEAVE_S: Final = 1.0
+"""A connection that has to end waits for at most ``_LEAVE_S`` seconds for a pause of ``_PAUSE_S``
+seconds between its requests. A client is most likely to send a request just after a response, and
+that request would fail if it crossed the closing frame."""
 _REASON_BYTES: Final = 120
 _COSTLY: Final = 16
 """A connection is marked as costly, and from then on parsed after all others, once its input has
@@ -97,9 +102,14 @@ class WebSocket(Accepted):
         self.tasks = owner.tasks
         self._handler = handler
         self._timeout = timeout
-        self.costly = self._leaving = self._paused = False
+        self.costly = self._paused = False
         self._sending_bytes = 0
         self._closed_at = math.inf
+        self._leave_by = math.inf
+        """The loop time from which the connection is closed even without a pause. It is infinite
+        until the connection has to end."""
+        self._leave_timer: asyncio.TimerHandle | None = None
+        """The timer that runs while the connection waits for a pause."""
         self._message = bytearray()
         self._sending = asyncio.Lock()
         self._input = InputBuffer(transport, self, owner.budget)
@@ -143,10 +153,21 @@ class WebSocket(Accepted):
             self._input.resume_reading()
 
     def done(self) -> None:
-        """Note that a request has ended. If the connection is to be closed and has no work left,
-        close it."""
+        """Note that a request has ended."""
         self.since = self._loop.time()
-        if self._leaving and self.unserved:
+        self._close_in_pause()
+
+    def _close_in_pause(self) -> None:
+        """If the connection has to end and has no work left, close it once its client pauses."""
+        if self._leave_timer is not None:
+            self._leave_timer.cancel()
+            self._leave_timer = None
+        if self._leave_by == math.inf or not self.unserved:
+            return
+        close_at = min(self.since + _PAUSE_S, self._leave_by)
+        if self._loop.time() < close_at:
+            self._leave_timer = self._loop.call_at(close_at, self._close_in_pause)
+        else:
             self.close(
                 CloseReason.GOING_AWAY, "this gateway is stopping, or has too many connections"
             )
@@ -171,15 +192,15 @@ class WebSocket(Accepted):
 
     @property
     def idle(self) -> bool:
-        return self.unserved and not (self._message or self._input.unparsed)
+        return self.unserved and not (self._message or self._input.unparsed or self._leave_timer)
 
     @property
     def _unsent(self) -> int:
         return self._sending_bytes
 
     def leave(self) -> None:
-        self._leaving = True
-        self.done()
+        self._leave_by = min(self._leave_by, self._loop.time() + _LEAVE_S)
+        self._close_in_pause()
 
     make_room = leave
 

@@ -30,7 +30,6 @@ from torpor import (
     Forbidden,
     TorporError,
     Unauthorized,
-    Unavailable,
     changes,
 )
 from torpor.backoff import Backoff
@@ -140,8 +139,8 @@ class _Sender:
             call = changes.changed(client.app, match, token, changes.WAIT_S)
             try:
                 changed = await client.request(call, changes.WAIT_S + client.timeout)
-            except Unavailable:
-                if not self.forever:
+            except TorporError as error:
+                if not changes.is_transient(error, forever=self.forever):
                     raise
                 await anyio.sleep(changes.RETRY_S)
                 continue

@@ -60,7 +60,7 @@ class TursoSync:
         is_partial = any(map(message.data, (_SERVER_REVISION, _PAGE_SELECTOR, _QUERY_SELECTOR)))
         if is_partial or b"x-turso-encryption-key" in exchange.headers:
             raise ApiError("bad-request", _ONLY_WHOLE_DATABASES)
-        wait_s = min(message.integer(_WAIT_MS) / 1000, feed.LONGEST_WAIT_S)
+        wait_s = min(message.integer(_WAIT_MS) / 1000, feed.LONG_POLL_S)
         call = begin_call(exchange, "", b"", wait_s + self.pulls.runs.config.transfer_timeout_s)
         name = checked(call, exchange.database)
         progress = Progress(_head_in(message.text(_CLIENT_REVISION)), for_turso=True)
