@@ -446,7 +446,7 @@ def test_statements_are_split_and_classified(text: str, kinds: list[Kind]) -> No
 
 
 def test_module_defines_the_names_that_pep_249_requires() -> None:
-    assert (dbapi.apilevel, dbapi.threadsafety, dbapi.paramstyle) == ("2.0", 1, "qmark")
+    assert (dbapi.apilevel, dbapi.threadsafety, dbapi.paramstyle) == ("2.0", 2, "qmark")
     assert dbapi.Timestamp(2026, 1, 31, 12, 0) == dt.datetime.fromisoformat("2026-01-31 12:00:00")
     assert issubclass(dbapi.IntegrityError, dbapi.DatabaseError)
     assert dbapi.STRING == "VARCHAR(30)"

@@ -18,7 +18,7 @@ from typing import Literal, Self, TypeVar
 
 from torpor import calls, changes
 from torpor.awaiting_io import (
-    AsyncTransactionLock,
+    AsyncSessionLock,
     can_clean_up,
     close_scope,
     rollback_scope,
@@ -29,7 +29,7 @@ from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.changes import Batch, Change, Changes, Preview, Reverted, WrittenRows
 from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError
 from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
-from torpor.session import Exchange, TransactionSession
+from torpor.session import Exchange, Session, TransactionSession
 from torpor.sockets import default_tls
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress
@@ -55,15 +55,16 @@ from torpor.wire import client_headers
 T = TypeVar("T")
 
 
-async def drive(client: AsyncClient, exchange: Exchange[T]) -> T:
-    """Run ``exchange``, a generator of requests, and return its result. Each request that it yields
-    is sent through ``client``, and the response or the exception is passed back into it."""
+async def drive(client: AsyncClient, session: Session, exchange: Exchange[T]) -> T:
+    """Run ``exchange``, a generator of the requests of ``session``, and return its result. Each
+    request is sent through ``client``, and the response or the error is passed back into it."""
+    exchange = session.guard(exchange)
     try:
         call = next(exchange)
         while True:
             try:
                 result = await client.request(call, call.timeout)
-            except BaseException as error:  # noqa: BLE001 - an interrupted step may have run too
+            except TorporError as error:
                 call = exchange.throw(error)
             else:
                 call = exchange.send(result)
@@ -82,7 +83,7 @@ class AsyncTransaction:
     def __init__(self, client: AsyncClient, session: TransactionSession) -> None:
         self._client = client
         self._session = session
-        self._lock = AsyncTransactionLock()
+        self._lock = AsyncSessionLock()
 
     async def query(self, sql: str, args: Arguments = None) -> Rows:
         """Run one statement that reads. It sees this transaction's own writes.
@@ -151,8 +152,7 @@ class AsyncTransaction:
         await self._drive(self._session.rollback())
 
     async def _drive(self, exchange: Exchange[T]) -> T:
-        async with self._lock:
-            return await drive(self._client, exchange)
+        return await self._lock.run(drive, self._client, self._session, exchange)
 
     async def __aenter__(self) -> Self:
         return self
@@ -163,12 +163,23 @@ class AsyncTransaction:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if kind is None:
+        if kind is not None:
+            await self._clean_up(kind, self._session.rollback())
+            return
+        try:
             await self.commit()
-        elif can_clean_up(kind):
-            # If the rollback fails, the server ends the transaction once it has been idle too long.
+        except TorporError:
+            raise
+        except BaseException as interruption:
+            # The commit may not have been sent, and then its session still holds the write lock.
+            await self._clean_up(type(interruption), self._session.abandon())
+            raise
+
+    async def _clean_up(self, kind: type[BaseException], exchange: Exchange[None]) -> None:
+        if can_clean_up(kind):
+            # If this fails, the server ends the transaction once it has been idle too long.
             with rollback_scope(), contextlib.suppress(TorporError):
-                await self.rollback()
+                await self._drive(exchange)
 
 
 class AsyncStream:
@@ -182,6 +193,7 @@ class AsyncStream:
     def __init__(self, client: AsyncClient, pages: Pages) -> None:
         self._client = client
         self._pages = pages
+        self._lock = AsyncSessionLock()
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -197,7 +209,8 @@ class AsyncStream:
         return self
 
     async def __anext__(self) -> Row:
-        await self._fill()
+        if not self._pages.rows:
+            await self._lock.run(self._fill)
         if not self._pages.rows:
             raise StopAsyncIteration
         return self._pages.rows.popleft()

@@ -8,19 +8,30 @@ modules, because the rest of the blocking client is generated from the asynchron
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
-from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import Any, Final, TypeVar
 
 import anyio
 import anyio.to_thread
 
+T = TypeVar("T")
+
 ROLLBACK_TIMEOUT_S: Final = 1.0
 """Seconds to wait for the rollback when an exception leaves a transaction."""
 
-AsyncTransactionLock = anyio.Lock
-"""Lets only one request of a transaction run at a time. A second task waits until the first task's
-request has ended."""
+
+class AsyncSessionLock:
+    """Makes the tasks that share a session take turns."""
+
+    def __init__(self) -> None:
+        self._lock = anyio.Lock()
+
+    async def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+        """Call ``function`` when no other task's call is running, and return its result."""
+        async with self._lock:
+            return await function(*arguments)
 
 
 async def sleep(seconds: float) -> None:
@@ -48,20 +59,18 @@ def close_scope() -> anyio.CancelScope:
 
 
 class AsyncPermits:
-    """A semaphore with the methods of ``threading.Semaphore``."""
+    """A semaphore."""
 
     def __init__(self, count: int) -> None:
         self._semaphore = anyio.Semaphore(count, fast_acquire=True)
 
-    async def acquire(self, timeout: float) -> bool:  # noqa: ASYNC109 (as in threading)
-        """Take a permit. Returns False if none becomes free within ``timeout`` seconds."""
+    async def acquire(self, held: list[None], seconds: float) -> None:
+        """Take a permit, and add it to ``held``, unless none becomes free within ``seconds``."""
         if self._semaphore.value:  # A permit is free, so save the cost of starting a timer.
-            await self._semaphore.acquire()
-            return True
-        with anyio.move_on_after(timeout):
-            await self._semaphore.acquire()
-            return True
-        return False
+            held.append(await self._semaphore.acquire())
+            return
+        with anyio.move_on_after(seconds):
+            held.append(await self._semaphore.acquire())
 
     def release(self) -> None:
         self._semaphore.release()
@@ -75,7 +84,7 @@ async def resolve(host: str, port: int, seconds: float) -> Sequence[tuple[Any, .
         return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     with anyio.move_on_after(seconds):
         return await anyio.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    raise TimeoutError("the host name was not resolved in time")
+    raise TimeoutError(errno.ETIMEDOUT, "the host name was not resolved in time")
 
 
 async def wait_for(sock: socket.socket, seconds: float, *, writing: bool) -> bool:

@@ -17,7 +17,7 @@ from typing import Literal, Self, TypeVar
 
 from torpor import calls, changes
 from torpor.blocking_io import (
-    TransactionLock,
+    SessionLock,
     can_clean_up,
     close_scope,
     rollback_scope,
@@ -28,7 +28,7 @@ from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.changes import Batch, Change, Changes, Preview, Reverted, WrittenRows
 from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError
 from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
-from torpor.session import Exchange, TransactionSession
+from torpor.session import Exchange, Session, TransactionSession
 from torpor.sockets import default_tls
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress
@@ -54,15 +54,16 @@ from torpor.wire import client_headers
 T = TypeVar("T")
 
 
-def drive(client: Client, exchange: Exchange[T]) -> T:
-    """Run ``exchange``, a generator of requests, and return its result. Each request that it yields
-    is sent through ``client``, and the response or the exception is passed back into it."""
+def drive(client: Client, session: Session, exchange: Exchange[T]) -> T:
+    """Run ``exchange``, a generator of the requests of ``session``, and return its result. Each
+    request is sent through ``client``, and the response or the error is passed back into it."""
+    exchange = session.guard(exchange)
     try:
         call = next(exchange)
         while True:
             try:
                 result = client.request(call, call.timeout)
-            except BaseException as error:  # noqa: BLE001 - an interrupted step may have run too
+            except TorporError as error:
                 call = exchange.throw(error)
             else:
                 call = exchange.send(result)
@@ -81,7 +82,7 @@ class Transaction:
     def __init__(self, client: Client, session: TransactionSession) -> None:
         self._client = client
         self._session = session
-        self._lock = TransactionLock()
+        self._lock = SessionLock()
 
     def query(self, sql: str, args: Arguments = None) -> Rows:
         """Run one statement that reads. It sees this transaction's own writes.
@@ -150,8 +151,7 @@ class Transaction:
         self._drive(self._session.rollback())
 
     def _drive(self, exchange: Exchange[T]) -> T:
-        with self._lock:
-            return drive(self._client, exchange)
+        return self._lock.run(drive, self._client, self._session, exchange)
 
     def __enter__(self) -> Self:
         return self
@@ -162,12 +162,23 @@ class Transaction:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if kind is None:
+        if kind is not None:
+            self._clean_up(kind, self._session.rollback())
+            return
+        try:
             self.commit()
-        elif can_clean_up(kind):
-            # If the rollback fails, the server ends the transaction once it has been idle too long.
+        except TorporError:
+            raise
+        except BaseException as interruption:
+            # The commit may not have been sent, and then its session still holds the write lock.
+            self._clean_up(type(interruption), self._session.abandon())
+            raise
+
+    def _clean_up(self, kind: type[BaseException], exchange: Exchange[None]) -> None:
+        if can_clean_up(kind):
+            # If this fails, the server ends the transaction once it has been idle too long.
             with rollback_scope(), contextlib.suppress(TorporError):
-                self.rollback()
+                self._drive(exchange)
 
 
 class Stream:
@@ -181,6 +192,7 @@ class Stream:
     def __init__(self, client: Client, pages: Pages) -> None:
         self._client = client
         self._pages = pages
+        self._lock = SessionLock()
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -196,7 +208,8 @@ class Stream:
         return self
 
     def __next__(self) -> Row:
-        self._fill()
+        if not self._pages.rows:
+            self._lock.run(self._fill)
         if not self._pages.rows:
             raise StopIteration
         return self._pages.rows.popleft()

@@ -7,34 +7,69 @@ generated modules use it wherever their sources use that one.
 from __future__ import annotations
 
 import contextlib
+import functools
+import operator
+import os
+import queue
 import socket
 import threading
 import time
-from collections.abc import Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
 
 from torpor.errors import Problem, Refused
 from torpor.sockets import poll
 
-Permits = threading.Semaphore
+T = TypeVar("T")
+
 wait_for = poll
 
 
-class TransactionLock:
-    """Lets one step of a transaction run at a time. A second caller gets ``Refused``.
+class Permits:
+    """A semaphore that survives an exception from a signal handler.
 
-    Waiting for the lock could deadlock, because greenlets of one thread use transactions too.
+    Python runs a handler when a function begins, when a call returns, and when a loop repeats. That
+    can leave the lock inside ``threading.Semaphore`` held for ever. Here a permit is taken, and is
+    returned, by one call that runs no Python code.
     """
 
+    def __init__(self, count: int) -> None:
+        self._free = queue.SimpleQueue[None]()
+        self.release = functools.partial(self._free.put, None)
+        for _ in range(count):
+            self.release()
+
+    def acquire(self, held: list[None], seconds: float) -> None:
+        """Take a permit, and add it to ``held``, unless none becomes free within ``seconds``. A
+        return value would be lost if an exception came just after the permit was taken."""
+        take = functools.partial(self._free.get, timeout=max(seconds, 0))
+        with contextlib.suppress(queue.Empty):
+            held.extend(map(operator.call, [take]))
+
+
+class SessionLock:
+    """Makes the threads that share a session take turns."""
+
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._locks: dict[int, threading.RLock] = {}
+        """The lock of each process. A forked child must not wait for its parent's, because the
+        thread that held that at the fork does not exist in the child."""
+        self._calls: dict[int, Any] = {}
+        """The latest call of each process, as a generator. The interpreter knows whether a
+        generator is running, while an exception could leave a flag of ours set for ever."""
 
-    def __enter__(self) -> None:
-        if not self._lock.acquire(blocking=False):
-            raise Refused(Problem("in-use", "this transaction is busy with another statement"))
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call ``function`` when no other thread's call is running, and return its result.
 
-    def __exit__(self, *_exception: object) -> None:
-        self._lock.release()
+        Raises :class:`Refused` if a call of this same thread is running, because waiting would
+        never end. A signal handler or another greenlet can be such a caller."""
+        pid = os.getpid()
+        with self._locks.setdefault(pid, threading.RLock()):
+            if pid in self._calls and self._calls[pid].gi_running:
+                raise Refused(Problem("in-use", "this connection is busy with another statement"))
+            self._calls[pid] = (function(*arguments) for _ in range(1))
+            (result,) = self._calls[pid]
+            return result
 
 
 def sleep(seconds: float) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final
 from torpor.blocking_io import Permits, next_piece, resolve, wait_for
 from torpor.calls import Call
 from torpor.policy import Answered, Failed, Send
-from torpor.sockets import SILENT_S, IdleSockets, configure, is_large, poll
+from torpor.sockets import SILENT_S, IdleSockets, configure, is_large, poll, raise_if_from_signal
 from torpor.wire import Address, ClientHeaders, NetworkError, Response, address_of, request_head
 
 _RECEIVE_BYTES: Final = 1 << 16
@@ -43,12 +43,13 @@ class Transport:
     Args:
         tls: The context for https addresses.
         connections: The maximum number of requests at a time. Each has a connection to itself.
+            None means no limit.
     """
 
-    def __init__(self, tls: ssl.SSLContext | None, connections: int) -> None:
+    def __init__(self, tls: ssl.SSLContext | None, connections: int | None) -> None:
         self._tls = tls
         self._connections = connections
-        self._permits = Permits(connections)
+        self._permits = Permits(connections or 0)
         self._idle = IdleSockets()
         self._pid = os.getpid()
 
@@ -62,16 +63,21 @@ class Transport:
             # This process is a forked child. If it used the sockets that it has inherited, it could
             # read its parent's responses.
             self.close()
-            self._permits = Permits(self._connections)
+            self._permits = Permits(self._connections or 0)
             self._pid = os.getpid()
+        if self._connections is None:
+            return self._exchange(call, send, headers, deadline)
         permits = self._permits
-        if not permits.acquire(timeout=min(send.timeout, _LONGEST_WAIT_S)):
-            why = "all connections of this client are in use"
-            return Failed(time.monotonic(), sent=False, why=why)
+        held: list[None] = []
         try:
+            permits.acquire(held, min(send.timeout, _LONGEST_WAIT_S))
+            if not held:
+                why = "all connections of this client are in use"
+                return Failed(time.monotonic(), sent=False, why=why)
             return self._exchange(call, send, headers, deadline)
         finally:
-            permits.release()
+            if held:
+                permits.release()
 
     def close(self) -> None:
         """Close the idle connections now, and each busy connection when its request ends. A later
@@ -92,6 +98,7 @@ class Transport:
             try:
                 sock = _connect(address, self._tls, seconds, deadline, large=large)
             except (OSError, NetworkError) as error:
+                raise_if_from_signal(error)
                 return Failed(time.monotonic(), sent=False, why=str(error))
         reusable = False
         try:
@@ -159,6 +166,7 @@ def _connect(
                 if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                     raise OSError(code, os.strerror(code))
             except (OSError, NetworkError) as error:
+                raise_if_from_signal(error)
                 failure = error
                 continue
             if address.tls:
@@ -200,7 +208,8 @@ def _send_all(sock: socket.socket, data: bytes, deadline: float) -> bool:
             rest = rest[sock.send(rest) :]
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as blocked:
             _wait(sock, deadline, writing=not isinstance(blocked, ssl.SSLWantReadError))
-        except OSError:
+        except OSError as error:
+            raise_if_from_signal(error)
             return False
     return True
 
@@ -214,6 +223,7 @@ def _receive_response(sock: socket.socket, call: Call[Any], deadline: float) -> 
             _wait(sock, deadline, writing=isinstance(blocked, ssl.SSLWantWriteError))
             continue
         except OSError as error:
+            raise_if_from_signal(error)
             raise NetworkError(str(error)) from None
         response.feed(data)
         if call.sink is not None and response.status == 200:

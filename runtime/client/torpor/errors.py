@@ -199,6 +199,11 @@ def error_of(problem: Problem) -> TorporError:
     return Unavailable(problem) if status in (502, 503) else ServerFailed(problem)
 
 
+def inherited_query_error() -> Conflict:
+    """Return the error for a forked child that goes on reading the rows of its parent's query."""
+    return Conflict(Problem("transaction-gone", "the query belongs to the parent process"))
+
+
 def rejected(error: TorporError) -> bool:
     """Whether this error proves that a transaction's request had no effect. An error about the API
     key or the rate limit does not prove that, because an earlier try of the request may have

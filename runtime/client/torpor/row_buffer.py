@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import pickle
 import tempfile
 import weakref
 from collections import deque
 from collections.abc import Iterable
-from os import SEEK_END
 from typing import IO
 
-from torpor.errors import TorporError
+from torpor.errors import TorporError, inherited_query_error
 from torpor.values import Row
 
 
@@ -23,7 +23,11 @@ class RowBuffer:
         self.error: TorporError | None = None
         """The error that prevented fetching further rows, or None. The cursor raises it after the
         buffered rows have been read."""
+        self.more = False
+        """Whether further pages may arrive. If not, reading the buffer needs no session."""
         self._file: IO[bytes] | None = None
+        self._pid = 0
+        """The id of the process that has created the file."""
         self._offsets: deque[int] = deque()
 
     def append(self, page: tuple[Row, ...]) -> None:
@@ -31,9 +35,11 @@ class RowBuffer:
             self.rows.extend(page)
             return
         if self._file is None:
-            self._file = tempfile.TemporaryFile()  # noqa: SIM115 (it lives as long as this object)
+            # A forked child shares the file's position, and would move it by closing a buffer.
+            self._pid = os.getpid()
+            self._file = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115 (see the next line)
             weakref.finalize(self, self._file.close)
-        self._offsets.append(self._file.seek(0, SEEK_END))
+        self._offsets.append(self._file.seek(0, os.SEEK_END))
         pickle.dump(page, self._file)
 
     def load(self) -> bool:
@@ -41,6 +47,12 @@ class RowBuffer:
         page."""
         if self._file is None or not self._offsets:
             return False
-        self._file.seek(self._offsets.popleft())
-        self.rows.extend(pickle.load(self._file))  # noqa: S301 (our own file, which has no name)
+        if self._pid != os.getpid():
+            self.error = inherited_query_error()
+            return False
+        self._file.seek(self._offsets[0])
+        page = pickle.load(self._file)  # noqa: S301 (our own file, which has no name)
+        # These two statements call nothing, so no signal handler runs between them.
+        self.rows += page
+        del self._offsets[0]
         return True

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import atexit
 import ssl
-import sys
 from collections.abc import Sequence
 from typing import Final
 
@@ -42,7 +41,7 @@ def cluster_of(peers: Sequence[str], tls: ssl.SSLContext | None) -> Cluster:
         tls = tls or default_tls(peers)
         # The number of sockets is unlimited. Otherwise writers that wait for a database's write
         # lock could occupy all sockets, and the lock's holder could not send its commit.
-        transport = Transport(tls, connections=sys.maxsize)
+        transport = Transport(tls, connections=None)
         _clusters.setdefault(identity, Cluster(Gateways(peers), tls, transport))
         atexit.register(transport.close)
     return _clusters[identity]

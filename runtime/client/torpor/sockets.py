@@ -59,6 +59,13 @@ def configure(sock: socket.socket, *, large: bool) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
+def raise_if_from_signal(error: Exception) -> None:
+    """Raise a caught ``error`` again if it is an OSError that no system call has reported. The
+    handler of an alarm often raises ``TimeoutError``, which must not pass for a network failure."""
+    if isinstance(error, OSError) and error.errno is None:
+        raise error
+
+
 def poll(sock: socket.socket, seconds: float, *, writing: bool) -> bool:
     """Return whether a socket becomes readable, or writable, within this time. A socket that has
     failed or ended counts as both."""

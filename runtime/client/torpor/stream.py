@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections import deque
 
 from torpor import calls
 from torpor.calls import Call, Consistency, SessionStep, Statement
-from torpor.errors import error_of
+from torpor.errors import error_of, inherited_query_error
 from torpor.sql_text import Kind, split
 from torpor.values import Arguments, Row, Rows
 
@@ -27,10 +28,12 @@ class Pages:
         self._database = database
         self._consistency: Consistency | None = consistency
         self._size = size
-        self._query: Statement = (sql, args)
         self._last: SessionStep | None = None
         self._number = 1
         self._closed = False
+        self._next = self._call([(sql, args)], close=False)
+        self._pid = 0
+        """The id of the process that has run the query, and so owns the server's cursor."""
 
     def request(self) -> Call[SessionStep] | None:
         """Return the call that fetches the next page, or None after the last page. The call stays
@@ -40,7 +43,9 @@ class Pages:
             raise error_of(last.error)
         if self._closed or (last is not None and not last.more):
             return None
-        return self._call([self._query] if last is None else [], close=False)
+        if last is not None and self._pid != os.getpid():
+            raise inherited_query_error()
+        return self._next
 
     def receive(self, step: SessionStep) -> None:
         """Add the page in the response to :attr:`rows`. Raises :class:`~torpor.errors.TorporError`
@@ -48,8 +53,10 @@ class Pages:
         if self._last is None and step.results and isinstance(first := step.results[0], Rows):
             self.columns = first.columns
             self.types = first.types
+        self._pid = os.getpid()
         self._last = step
         self._number += 1
+        self._next = self._call([], close=False)
         if step.error is not None:
             raise error_of(step.error)
         self.rows.extend(step.rows)
@@ -61,6 +68,8 @@ class Pages:
         self._closed = True
         self.rows.clear()
         if was_closed or self._last is None or self._last.session is None:
+            return None
+        if self._pid != os.getpid():
             return None
         self._number += 1
         return self._call([], close=True)

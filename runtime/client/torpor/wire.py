@@ -9,7 +9,9 @@ redirects are not used.
 from __future__ import annotations
 
 import functools
+import io
 import re
+from types import SimpleNamespace
 from typing import Any, Final, Literal
 from urllib.parse import quote, urlsplit
 
@@ -100,14 +102,15 @@ def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> b
         head += f"content-type: {call.kind}\r\ncontent-length: {size}\r\n"
     if call.idempotency_key is not None:
         head += f"idempotency-key: {call.idempotency_key}\r\n"
+    if call.step_id is not None:
+        head += f"x-torpor-step-id: {call.step_id}\r\n"
     if call.never_creates:
         head += "x-torpor-create: never\r\n"
     return f"{head}\r\n".encode()
 
 
 class Response:
-    """An incremental parser for one HTTP response, which holds what has arrived so far. The methods
-    ``on_…`` are callbacks of httptools."""
+    """An incremental parser for one HTTP response, which holds what has arrived so far."""
 
     def __init__(self) -> None:
         self.status = 0
@@ -119,7 +122,19 @@ class Response:
         self.complete = False
         self.keep_alive = False
         """Whether the connection can carry another request after this response."""
-        self._parser = httptools.HttpResponseParser(self)
+        self._fields: dict[bytes, bytes] = {}
+        self._events: list[bytes | Literal["begin", "head", "end", "invalid"]] = []
+        """What the parser has found since :meth:`_handle_events`. Bytes are a piece of a body."""
+        # No callback runs Python code. A signal handler could raise inside it, and httptools would
+        # replace that exception with its own.
+        callbacks = SimpleNamespace(
+            on_message_begin=functools.partial(self._events.append, "begin"),
+            on_header=self._fields.__setitem__,
+            on_headers_complete=functools.partial(self._events.append, "head"),
+            on_body=self._events.append,
+            on_message_complete=functools.partial(self._events.append, "end"),
+        )
+        self._parser = httptools.HttpResponseParser(callbacks)
 
     def feed(self, data: bytes) -> None:
         """Parse the next bytes from the connection. Empty ``data`` means that the connection has
@@ -130,36 +145,36 @@ class Response:
             if framed or not self.status:
                 raise NetworkError("the connection ended before the response was complete")
             self.complete = True
-        try:
-            self._parser.feed_data(data)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
-            if not self.complete:
+            self.keep_alive = False
+        stream = io.BytesIO(data)
+        # The parser keeps only the latest status, so it must not get beyond the end of a head
+        # before that is handled. A head is therefore parsed line by line.
+        while piece := stream.read() if self.status else stream.readline():
+            try:
+                self._parser.feed_data(piece)
+            except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+                self._events.append("invalid")
+            if self._events:
+                self._handle_events()
+
+    def _handle_events(self) -> None:
+        for event in self._events:
+            if self.complete:  # More than the response has arrived.
+                self.keep_alive = False
+            elif isinstance(event, bytes):
+                self.parts.append(event)
+            elif event == "begin":
+                self._fields.clear()
+            elif event == "head" and (status := self._parser.get_status_code()) >= 200:
+                # A lower status is that of an interim response, such as 100 Continue.
+                self.status = status
+                self.headers = {name.lower(): value for name, value in self._fields.items()}
+                closes = b"close" in self.headers.get(b"connection", b"").lower()
+                self.keep_alive = self._parser.get_http_version() == "1.1" and not closes
+            elif event == "end":
+                self.complete = self.status != 0
+            elif event == "invalid":
                 raise NetworkError(
                     "the response is not valid HTTP: check whether the address needs TLS"
-                ) from None
-            self.keep_alive = False
-        if self.complete:
-            # The parser refers to this object, and that reference cycle would keep the body in
-            # memory until the next garbage collection.
-            del self._parser
-
-    def on_message_begin(self) -> None:
-        if self.complete:
-            raise NetworkError("a second response has arrived for one request")
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        self.headers[name.lower()] = value
-
-    def on_headers_complete(self) -> None:
-        status = self._parser.get_status_code()
-        if status < 200:  # This is an interim response, such as 100 Continue.
-            self.headers.clear()
-            return
-        self.status = status
-        self.keep_alive = self._parser.should_keep_alive()
-
-    def on_body(self, body: bytes) -> None:
-        self.parts.append(body)
-
-    def on_message_complete(self) -> None:
-        self.complete = self.status != 0
+                )
+        self._events.clear()

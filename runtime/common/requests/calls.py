@@ -36,6 +36,10 @@ CREATE: Final = b"x-torpor-create"
 """The header with which a client forbids its statements to create a missing database, by the value
 ``never``. It is a header because Torpor 0.5.0 ignores an unknown header, but rejects an unknown
 field in a JSON body."""
+STEP_ID: Final = b"x-torpor-step-id"
+"""The header in which a client gives a step of a session a random id. It is a header for the same
+reason as :data:`CREATE`."""
+_STEP_ID: Final = re.compile(rb"[!-~]{1,128}")
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
 NO_APP: Final = "(operator)"
@@ -238,6 +242,8 @@ class Call(msgspec.Struct, frozen=True):
     never_creates: bool = False
     """Whether the client has sent the header :data:`CREATE`, so that its statements must not create
     a missing database."""
+    step_id: str = ""
+    """The value of the header :data:`STEP_ID`, or an empty string."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""
@@ -342,9 +348,14 @@ class Call(msgspec.Struct, frozen=True):
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
-        """Return this call with what its headers ``X-Torpor-Create`` and ``X-Torpor-Schema``
-        require. Raises :class:`ApiError` if one is malformed."""
+        """Return this call with what its headers ``X-Torpor-Step-Id``, ``X-Torpor-Create`` and
+        ``X-Torpor-Schema`` require. Raises :class:`ApiError` if one is malformed."""
         call = self
+        if (step_id := headers.get(STEP_ID)) is not None:
+            if not _STEP_ID.fullmatch(step_id):
+                detail = "X-Torpor-Step-Id must be 1 to 128 ASCII characters without spaces"
+                raise ApiError("bad-request", detail)
+            call = msgspec.structs.replace(call, step_id=step_id.decode())
         if (create_header := headers.get(CREATE)) is not None:
             if create_header != b"never":
                 raise ApiError("bad-request", "X-Torpor-Create must be never, or be left out")

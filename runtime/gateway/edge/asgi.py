@@ -77,6 +77,7 @@ _ALLOWED_HEADERS: Final = (
     "X-Torpor-Application",
     "X-Torpor-Create",
     "X-Torpor-Schema",
+    "X-Torpor-Step-Id",
     "Content-Type",
     "Idempotency-Key",
     "X-Namespace",

@@ -161,13 +161,14 @@ class Session:
         self.database, self.n = database, 0
         self.answer: dict[str, Any] = {}
 
-    def step(self, *steps: Step, again: bool = False, **more: Any) -> dict[str, Any]:
+    def step(self, *steps: Step, again: bool = False, id: str = "", **more: Any) -> dict[str, Any]:
         """The response, perhaps with an error. ``again``: repeat the last step."""
         if not again:
             self.n += 1
             self._kept = {name: self.answer.get(name) for name in ("state", "session")}
         self.answer = self.database.must(
             "database/session",
+            {"X-Torpor-Step-Id": id} if id else None,
             queries=[*map(query, steps)],
             n=self.n,
             format="rows",

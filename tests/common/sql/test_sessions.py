@@ -93,15 +93,33 @@ def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(db: Databas
     assert len(db.run(ALL)) == 3
 
 
-def test_a_commit_may_be_repeated(three: list[Node], db: Database) -> None:
+def test_only_the_very_same_step_counts_as_a_repetition(db: Database) -> None:
+    db.run(T)
+    insert = "INSERT INTO t(v) VALUES (?)"
+    session = begin(db)
+    session.run((insert, [1]), id="first")
+    for value, step_id in ((2, ""), (2, "first"), (1, "other"), (1, "fir"), (1, "no id")):
+        assert problem(session.run, (insert, [value]), again=True, id=step_id).type == "bad-request"
+    for step_id in ("first", ""):  # A gateway of 0.6 drops the id.
+        session.run((insert, [1]), again=True, id=step_id)
+    assert session.run("SELECT v FROM t") == [(1,)]
+    session.run("ROLLBACK")
+
+
+def test_a_commit_may_be_repeated_but_not_by_another_request(
+    three: list[Node], db: Database
+) -> None:
     db.run(T)
     session = begin(db, ROWS)
-    session.run("COMMIT")
+    session.run("COMMIT", id="first")
     leader = blocking(until_leader, three, db.name)
     for forgotten in (False, True):
         if forgotten:
             blocking(node_rpc, leader, "restart-gateway")
-        session.run("COMMIT", again=True)
+        for step_id in ("first", ""):
+            session.run("COMMIT", again=True, id=step_id)
+        assert problem(session.run, "COMMIT", again=True, id="other").type == "bad-request"
+        assert problem(session.run, ROWS, "COMMIT", again=True).type == "bad-request"
     assert len(db.run(ALL)) == 3
 
 

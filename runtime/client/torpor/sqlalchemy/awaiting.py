@@ -8,8 +8,9 @@ synchronous connection is used as it is, but with a client that waits in this wa
 
 from __future__ import annotations
 
+import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Self, TypeVar, cast
 
 import anyio
@@ -21,6 +22,7 @@ from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 from torpor import dbapi
 from torpor.awaiting import AsyncClient
 from torpor.awaiting_io import ROLLBACK_TIMEOUT_S
+from torpor.blocking_io import SessionLock
 from torpor.calls import Call
 from torpor.shared import SharedClient, cluster_of
 from torpor.sqlalchemy.dialect import TorporDialect
@@ -62,6 +64,22 @@ class _Client(SharedClient):
         await_only(self._awaited.disconnect())
 
 
+class _TaskLock(SessionLock):
+    """Makes the tasks that share a connection take turns. A lock for threads cannot do that,
+    because their greenlets all run in one thread."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._tasks = asyncio.Lock()
+
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        await_only(self._tasks.acquire())
+        try:
+            return function(*arguments)
+        finally:
+            self._tasks.release()
+
+
 class _StreamingCursor(dbapi.Cursor):
     """The cursor for ``AsyncConnection.stream``, which fetches its rows in a greenlet."""
 
@@ -95,7 +113,9 @@ class _Module:
         return getattr(dbapi, name)
 
     def connect(self, **options: Any) -> dbapi.Connection:
-        return dbapi.connect(client_factory=_Client, **options)
+        connection = dbapi.connect(client_factory=_Client, **options)
+        connection.lock = _TaskLock()
+        return connection
 
 
 class AsyncTorporDialect(TorporDialect):
