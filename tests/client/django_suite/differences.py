@@ -41,6 +41,9 @@ TESTS: Final = {
     ),
     "it expects no subclass in the stack of a warning": (".test_serialize_deprecation",),
     "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
+    "its rebuild copies a column that it has renamed, whose name SQLite reads as a string": (
+        ".test_autofield_to_o2o",
+    ),
     "times must be stored in UTC to be shown in another zone": (".test_query_convert_timezones",),
 }
 
