@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -19,6 +20,7 @@ from runtime.common.sql.lexer import MIGRATE
 from runtime.gateway.pool.child import Ended
 from runtime.gateway.routing.schema_gate import KnownSets, SchemaGate
 from runtime.node.migrations import rollouts
+from runtime.node.migrations.commands import Migrations
 from runtime.node.network.rpc import PeerRejected
 from tests.simulation.cluster import MACHINE, Machine, Response
 from tests.simulation.life import Life, Options
@@ -384,5 +386,62 @@ def test_undo_waits_for_a_live_node_that_lacks_the_set(run: Run) -> None:
         network.serve("migration sets", handler)
         assert (await rollout.settled())["failures"] == []
         assert not await rollout.is_migrated()
+
+    run(scene)
+
+
+async def run_away_while_behind(rollout: Rollout) -> None:
+    """Let a statement start the second migration, and release a third one while that is running."""
+    rollout.runs_away = True
+    await rollout.start("statement")
+    rollout.monkeypatch.setattr(rollouts.Rollouts, "_migrate", skipped)
+    await rollout.push(FIRST, SECOND, "CREATE TABLE third (value)")
+    await rollout.settled()
+
+
+async def skipped(*_: object) -> None:
+    """Stands for a wave that comes before its database wakes."""
+
+
+def test_undo_does_not_wait_for_a_migration_of_an_earlier_push(run: Run) -> None:
+    async def scene(rollout: Rollout) -> None:
+        await run_away_while_behind(rollout)
+        await rollout.command("undo")
+        await trio.sleep(5)
+        status = await rollout.status()
+        assert (status["state"], status["failures"]) == ("undone", [])
+        assert not rollout.sandboxes[-1].has_ended
+
+    run(scene)
+
+
+def test_migration_that_is_cancelled_during_an_undo_stays_stopped(run: Run) -> None:
+    async def scene(rollout: Rollout) -> None:
+        await run_away_while_behind(rollout)
+        released = trio.Event()
+        rollout.monkeypatch.setattr(rollouts.Rollouts, "_restore", lambda *_: released.wait())
+        await rollout.command("undo")
+        await rollout.command("cancel")
+        released.set()
+        await rollout.assert_stays_stopped()
+
+    run(scene)
+
+
+def test_migration_with_strings_can_be_pushed_again_if_a_set_or_a_database_has_it(run: Run) -> None:
+    async def scene(rollout: Rollout) -> None:
+        async def push(match: str) -> Response:
+            files = {"1_step.sql": FIRST, "2_step.sql": strings}
+            route = "POST admin/migration/push"
+            return await rollout.life._request(0, route, match=match, files=files)
+
+        strings = 'UPDATE cell SET value = "text"'
+        assert "no such column" in (await push("t*")).body["detail"]
+        with rollout.monkeypatch.context() as older_release:
+            older_release.setattr(Migrations, "_new_names", AsyncMock(return_value=[]))
+            await rollout.start("wave", strings)
+        await rollout.settled()
+        await rollout.command("forget")
+        assert [(await push(match)).problem for match in ("t*", "staging*")] == ["", ""]
 
     run(scene)

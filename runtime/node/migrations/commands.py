@@ -166,6 +166,26 @@ class Migrations(Service):
             raise Rejected("this node is still syncing: try again, or use another node", "busy")
         return databases(self._state, arguments.app, arguments.match)
 
+    async def _new_names(self, arguments: operations.OfSet, plan: Plan) -> list[str]:
+        """Return the names of the plan's migrations that are new, for :attr:`Task.pushed`. One that
+        a set or a database has already cannot be corrected any more."""
+        stored = self._stored(arguments)
+        known = {
+            (migration.name, migration.checksum)
+            for migration_set in stored
+            for migration in migration_set.plan.migrations
+        }
+        applied = 0
+        if all(migration_set.match != arguments.match for migration_set in stored):
+            # After `migrate forget` or an import, only the databases know their migrations.
+            report = await self._scanner.run(self._databases(arguments), Task(plan, runs=False))
+            applied = max((finding.number or 0 for finding in report.databases), default=0)
+        return [
+            migration.name
+            for migration in plan.migrations
+            if migration.number > applied and (migration.name, migration.checksum) not in known
+        ]
+
     async def _rehearse(
         self, arguments: operations.OfSet, plan: Plan, folder: list[Migration]
     ) -> tuple[Rehearsal, dict[str, int]]:
@@ -173,18 +193,12 @@ class Migrations(Service):
         Returns the summary for the client, and the databases whose migration will be slow, each
         with the bytes that it will change."""
         order = [migration.name for migration in folder]
-        stored = {
-            (migration.name, migration.checksum)
-            for migration_set in self._stored(arguments)
-            if migration_set.match == arguments.match
-            for migration in migration_set.plan.migrations
-        }
         task = Task(
             plan,
             runs=True,
             seconds=self._timeout_s,
             folder_order=order if order != plan.names else [],
-            pushed=[new.name for new in folder if (new.name, new.checksum) not in stored],
+            pushed=await self._new_names(arguments, plan),
         )
         report = await self._scanner.run(self._databases(arguments), task)
         slowest = max(report.databases, key=lambda finding: finding.expected_seconds, default=None)
@@ -353,7 +367,9 @@ class Migrations(Service):
 
         def noted(current: Sets) -> Sets:
             migration_set = sets.set_of(current, arguments.name)
-            if migration_set is None or migration_set.state == "undoing":
+            if migration_set is None:
+                return current
+            if migration_set.state == "undoing" and arguments.fault != CANCELLED:
                 return current
             # Record only a database's first failure. It may fail in ever new ways, and each would
             # be a write that all nodes read. A cancellation is always recorded, because it has to

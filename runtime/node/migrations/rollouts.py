@@ -345,11 +345,20 @@ class Rollouts(Service):
         """Restore one database to its state before the withdrawn migrations. Its schema is read
         again first, because another node may have restored it meanwhile."""
         record = self._state.records.get(record.incarnation, record)
-        if record.phase == "active":
-            await self._fence(record)
-        finding = next(
-            iter((await self._scanner.run([record], _survey(migration_set))).databases), None
+
+        async def survey() -> tasks.Finding | None:
+            report = await self._scanner.run([record], _survey(migration_set))
+            return next(iter(report.databases), None)
+
+        finding = await survey()
+        # No withdrawn migration can have begun in a database that lacks an earlier one. That one
+        # may be running, and the fence would wait for it.
+        is_behind = (
+            finding and finding.number is not None and finding.number < migration_set.previous
         )
+        if record.phase == "active" and not is_behind:
+            await self._fence(record)
+            finding = await survey()
         if finding is None:  # The database was dropped.
             return None
         if finding.number is None:

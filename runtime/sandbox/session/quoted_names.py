@@ -27,7 +27,7 @@ from runtime.sandbox.session.errors import Failed, failed
 _WARNINGS: Final = ("double-quoted string literal", "apsw_write_unraisable")
 """The beginnings of the messages that :class:`_Log` counts. apsw logs the second in place of a
 message that it cannot decode, as when SQLite has cut a long one in the middle of a character."""
-_NO_COLUMN: Final = "no such column: "
+NO_COLUMN: Final = "no such column: "
 
 
 class _Log:
@@ -77,9 +77,9 @@ def explained(error: Failed, sql: str) -> Failed:
     """Return :class:`MissingColumn`, in SQLite's own words, if ``error`` says that one of the names
     which ``sql`` has in double quotes is not a column. Otherwise return ``error``."""
     for start, end in _names(sql):
-        if str(error) == _NO_COLUMN + unquoted(sql[start:end]):
+        if str(error) == NO_COLUMN + unquoted(sql[start:end]):
             advice = "should this be a string literal in single-quotes?"
-            detail = f"{_NO_COLUMN}{sql[start:end]} - {advice}"
+            detail = f"{NO_COLUMN}{sql[start:end]} - {advice}"
             return MissingColumn("sql-error", detail, "SQLITE_ERROR")
     return error
 

@@ -225,6 +225,11 @@ def test_view_is_not_created_if_its_check_cannot_run(tmp_path: Path) -> None:
         assert "database.max_size" in error_of(sandbox, view)
 
 
+def test_another_missing_column_does_not_hide_a_name_in_a_new_trigger(sandbox: Sandbox) -> None:
+    trigger = f'CREATE TRIGGER t AFTER INSERT ON log WHEN new."typo" BEGIN {DELETE}; END'
+    assert error_of(sandbox, trigger) == "no such column: new.typo"
+
+
 def test_view_may_be_created_before_its_table(sandbox: Sandbox) -> None:
     early = 'CREATE VIEW v AS SELECT "c" FROM "later"'
     assert rows_of(sandbox, early, "CREATE TABLE later AS SELECT 1 c", "SELECT * FROM v") == [(1,)]
