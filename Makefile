@@ -13,7 +13,7 @@ FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
 MINUTES ?= 4
-SAMPLE ?= 200
+SAMPLE ?= 50
 
 # Packages are installed from wheels. Two pure-Python packages have none, and are built by tools whose versions are locked too.
 INSTALL := $(UV) pip install --quiet --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
@@ -132,8 +132,8 @@ fuzz: dev ## The property tests with the long profile (many minutes; a failure p
 fuzz-parsers: dev ## Fuzz each parser of untrusted input with atheris for ten minutes (ARGS='hrana api': only these; failing inputs are saved in failures/)
 	for parser in $(or $(ARGS),hrana api statistics anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
 
-mutants: $(VENV)/.mutants ## Put random mistakes into a copy of the runtime, and print those that no test notices (SAMPLE=200 SEED=1 JOBS=2)
-	$(PY) configs/tools/mutants.py --sample $(SAMPLE) --seed $(SEED) --jobs $(JOBS) $(ARGS)
+mutants: dev ## Put random mistakes into the engine and the runtime, and print those that no test notices (ARGS=protocol/drop: only there; SAMPLE=50 of each folder, 0: all; SEED=1 JOBS=2)
+	$(PY) -m tests.mutants --sample $(SAMPLE) --seed $(SEED) --jobs $(JOBS) $(ARGS)
 
 ##@ Real nodes under faults and load (most need root)
 
@@ -225,10 +225,6 @@ $(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 	@$(TORPOR)
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs # libp2p's trio_typing brings them: of 2022, they hide trio's own types
 	@touch $(VENV)/.run $@
-
-$(VENV)/.mutants: $(LOCK)/mutants.txt $(VENV)/.dev
-	@$(INSTALL) --requirement $<
-	@touch $@
 
 $(VENV)/.oldest: $(LOCK)/oldest.txt | $(UV)
 	@$(INSTALL) --target $(VENV)/oldest --requirement $<

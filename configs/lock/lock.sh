@@ -6,7 +6,6 @@
 #   run.txt    what a node needs             dev.txt    run.txt, the same versions, and the tools of `make test`
 #   npm.txt    an npm for machines without one, borrowed while rqlited is installed
 #   docs.txt   what builds the documentation site (`make docs`)
-#   mutants.txt  the mutation tester (`make mutants`), with the versions of dev.txt
 #   mlflow.txt MLflow, which a long test installs when it runs, with the versions of dev.txt
 #   oldest.txt the oldest Django and SQLAlchemy that the client allows (`make test-oldest`)
 #   tpch.txt   TPC-H's generator and queries, which `python -m tests.bench app` installs when it runs
@@ -37,4 +36,3 @@ compile dev.txt pyproject.toml --extra dev --extra mcp --constraints "$here/run.
 sed -nE 's/^(django|sqlalchemy) = \["(.*)"\]$/\2/p' runtime/client/pyproject.toml |
     compile oldest.txt - --resolution lowest-direct --no-deps
 echo mlflow-skinny | compile mlflow.txt - --constraints "$here/dev.txt"
-echo mutmut==3.10.0 | compile mutants.txt - --constraints "$here/dev.txt"
