@@ -24,6 +24,7 @@ from runtime.node.rqlited import contents
 from tests import other_programs
 from tests.launcher import APP, Node, cluster, event
 from tests.node.history.bucket.backups import ROWS, eventually, settings, until_backed_up
+from tests.node.history.places import any_room
 from tests.other_programs import PROGRAMS
 from tests.waits import until_all, until_asleep, until_leader
 
@@ -88,7 +89,7 @@ async def check_copies(nodes: list[Node], name: str, scratch: Path) -> None:
 
         await eventually(is_archived)
         archived = scratch / f"{name}-{node.peer}"
-        await trio.to_thread.run_sync(history.materialize, origin, archived, lambda: None)
+        await trio.to_thread.run_sync(history.materialize, origin, archived, any_room(scratch))
         for path in (files.database, newest_snapshot(files)[0], archived):
             digests.add(contents.digest_of_file(path))
             with outer.opened(path) as file:
