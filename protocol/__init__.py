@@ -32,9 +32,5 @@ which is the context of one step. ``config`` has the engine's settings, ``limits
 ``deadlines`` check the state after a step. ``congestion`` has the rules for lag and for queues,
 which the runtime's processes apply too.
 
-A *record* is a database's entry in the directory: its members and its phase. Its members change it
-as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A
-*gate* admits queries to one replica. A *seal* certifies that hibernating replicas are identical.
-
 Numbers such as P5 (protocol rule) and R44 (requirement) refer to ``specs/design/``.
 """

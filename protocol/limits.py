@@ -3,12 +3,8 @@
 Times are integer µs on the node's monotonic clock. The values that an operator can set are in
 :class:`protocol.config.Config`.
 
-The *directory* has a *record* of each database, with its members. Every node keeps a copy in its
-*store*, which is its metadata database, and is *syncing* after each start until it has merged the
-copies of a majority. The *coordinator* of an operation is the node that runs it. As in Paxos, it
-first needs the *promises* of a majority: for an *epoch* (a ballot number) of a database, or for the
-name of a new one. Each awake database takes one *slot* of ``max_databases``, and a node without a
-free slot is *full*. A node *lags* if it is so busy that it handles its timers late.
+Each awake database takes one *slot* of ``max_databases``, and a node without a free slot is *full*.
+A node *lags* if it is so busy that it handles its timers late.
 """
 
 from __future__ import annotations

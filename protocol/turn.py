@@ -3,9 +3,9 @@
 A step's rows are durable before any of its messages is sent. So a message from a node to itself can
 go to ``inbox`` and be handled in the same step: nothing is visible outside before the commit.
 
-The node's *store* is its metadata database, and has a unique id. A *dot* identifies one creation of
-a database by the id of the store that began it, and a number. The *causal context* is the set of
-the dots that this node has seen. It is saved in one row for each store id.
+A *dot* identifies one creation of a database by the id of the store that began it, and a number.
+The *causal context* is the set of the dots that this node has seen. It is saved in one row for each
+store id.
 """
 
 from __future__ import annotations

@@ -4,10 +4,9 @@
 They have a file of their own so that a worker need not import all other inputs and messages, which
 would make its start a fifth slower.
 
-A database's *gate* admits queries to this node's replica while it is open. A *sealed file* is the
-database file of a hibernating replica, which workers may read without a wake. A *default read* is
-one for which the client has chosen no level of consistency. The leader serves it by itself while it
-has a *read lease*, during which no other member can be elected.
+A *sealed file* is the database file of a hibernating replica, which workers may read without a
+wake. A *default read* is one for which the client has chosen no level of consistency. The leader
+serves it by itself while it has a *read lease*, during which no other member can be elected.
 """
 
 from __future__ import annotations
@@ -85,13 +84,13 @@ class RevokeTokens:
 @frozen
 class GateAck:
     """A worker acknowledges that it has opened or closed a database's gate, as the ``Gate`` with
-    this ``generation`` has ordered. ``in_flight`` is the number of its unfinished queries. It sends
+    this ``revision`` has ordered. ``in_flight`` is the number of its unfinished queries. It sends
     this at once, and again when its last query behind a closed gate has ended (P30)."""
 
     now: int
     worker: int
     incarnation: str
-    generation: int
+    revision: int
     in_flight: int
 
 
@@ -150,13 +149,13 @@ class SealedReadServed:
 @frozen
 class SealedAck:
     """A worker acknowledges that its permission to read a sealed file is revoked, as the
-    ``SealedCopy`` with this ``generation`` has ordered. ``in_flight`` of its reads still run. It
+    ``SealedCopy`` with this ``revision`` has ordered. ``in_flight`` of its reads still run. It
     sends this at once, and again when its last read has ended (P34)."""
 
     now: int
     worker: int
     incarnation: str
-    generation: int
+    revision: int
     in_flight: int
 
 

@@ -6,8 +6,7 @@ snapshot, a node's start and ``CONNECT`` are estimates. None was tuned to make a
 
 A node's *gateway* takes clients' queries, in processes that are called *workers*. A *read lease*
 lets a worker read the leader's files without going through the Raft log. A follower *stands in* for
-an unreachable leader's gateway by running queries itself. A database's *history* is the archive of
-its Raft entries and snapshots, and a node's *store* has its durable metadata.
+an unreachable leader's gateway by running queries itself.
 """
 
 from __future__ import annotations

@@ -9,6 +9,6 @@
 - The directory: ``directory``, ``keys``, ``tokens``, ``bookmarks``, ``quotas``; ``digest`` and
   ``directory_sync`` replicate it.
 
-A node's *store* is its metadata database. A store is *whole* if it has everything that the node has
-ever promised. A new store, or one that replaces a lost one, becomes whole at its first sync.
+A store is *whole* if it has everything that the node has ever promised. A new store, or one that
+replaces a lost one, becomes whole at its first sync.
 """

@@ -288,7 +288,7 @@ def on_gate_ack(turn: Turn, ack: GateAck) -> None:
     replica = turn.state.replicas.get(ack.incarnation)
     if (
         replica is None
-        or ack.generation != replica.gate.generation
+        or ack.revision != replica.gate.revision
         or ack.worker not in turn.state.workers
     ):
         return

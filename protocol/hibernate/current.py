@@ -1,9 +1,8 @@
 """Proves that a sealed copy is up to date, so that a read need not wake the database (R39).
 
 The *sealed copy* is the database file of a hibernating replica, certified to equal those of the
-other members. The seal has the sleep's *epoch*, which is a ballot number as in Paxos. The copy has
-everything that was acknowledged before the sleep, so it is current unless the database has woken
-since. One round trip proves that (P35):
+other members. The seal has the sleep's epoch. The copy has everything that was acknowledged before
+the sleep, so it is current unless the database has woken since. One round trip proves that (P35):
 
     this node     to every member: do you sleep under this seal?
     a majority    yes: I have promised no higher epoch, and know no newer members
@@ -69,7 +68,7 @@ def _request(turn: Turn, replica: Replica, work: CurrentRound) -> None:
 
 def on_request(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
     archive.note_use(turn, message.incarnation)
-    replica = _witness(turn, message)
+    replica = _confirming_replica(turn, message)
     if replica is None or not _wakes_from(replica, message.epoch):
         sleeps = _sleeps_on(replica, message.epoch)
     elif sealed.started(replica):
@@ -87,7 +86,7 @@ def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
     )
 
 
-def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
+def _confirming_replica(turn: Turn, message: CurrentRequest) -> Replica | None:
     """Return this node's replica if it may confirm that the database still sleeps, or else None. It
     may not if the node could have forgotten a promise (P61, P62). Nor may it if it knows a newer
     list of members than the requester, whose majority might then miss that of a write."""

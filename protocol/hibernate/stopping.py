@@ -6,9 +6,9 @@
   wakes the others (P33).
 - A sleep is sealed only if all members have stopped cleanly at the same index (P34).
 
-Each sleep runs under an *epoch*, which is a ballot number as in Paxos. The coordinator *commits*
-the sleep when the members have voted for it, and *records* it in the database's record when they
-have stopped. A *seal* in that record certifies that the replicas are identical.
+Each sleep runs under an epoch. The coordinator *commits* the sleep when the members have voted for
+it, and *records* it in the database's record when they have stopped. A seal in that record
+certifies that the replicas are identical.
 """
 
 from __future__ import annotations

@@ -5,9 +5,7 @@
 - A member without a quorum wakes the others. One that sleeps while the others run starts (P33).
 - A wake respects ``max_databases``, and many waiting clients cause only one.
 
-A *wake intent* is the message that requests the members to start. It identifies the sleep by its
-*epoch*, which is a ballot number as in Paxos. A member *fences* an epoch by promising it to nobody.
-A database is *sealed* if its replicas were found identical, so that it can be read without a wake.
+A *wake intent* is the message that requests the members to start.
 """
 
 from __future__ import annotations

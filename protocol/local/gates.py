@@ -1,8 +1,8 @@
 """Opens and closes a replica's *gate*, which every query must pass in a gateway worker.
 
 A closed gate admits no new query, as is needed before a hibernation. Each change of a gate has a
-number, its *generation*. A closed gate is *drained* only when every worker has acknowledged the
-latest generation, and has no query in flight (P30)."""
+number, its *revision*. A closed gate is *drained* only when every worker has acknowledged the
+latest revision, and has no query in flight (P30)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             creation.app,
             creation.name,
             creation.incarnation,
-            replica.gate.generation,
+            replica.gate.revision,
             replica.gate.open,
             replica.process.http,
             replica.gate.handover,
@@ -43,7 +43,7 @@ def close_for_handover(turn: Turn, replica: Replica) -> None:
 
 
 def refresh(turn: Turn, replica: Replica) -> None:
-    """If the gate is open, send it to the workers again under a new generation. That ends their
+    """If the gate is open, send it to the workers again under a new revision. That ends their
     read leases (P80), and makes them report their queries in flight."""
     if replica.gate.open:
         _set(turn, replica, True)
@@ -55,9 +55,9 @@ def acknowledged(turn: Turn, replica: Replica) -> bool:
 
 
 def _set(turn: Turn, replica: Replica, opened: bool, *, handover: bool = False) -> None:
-    """Open or close the gate. Each change begins a new generation, so that earlier acknowledgements
+    """Open or close the gate. Each change begins a new revision, so that earlier acknowledgements
     no longer count."""
-    replica.gate.generation += 1
+    replica.gate.revision += 1
     replica.gate.open = opened
     replica.gate.handover = handover
     replica.gate.acks.clear()

@@ -1,6 +1,6 @@
 """A member's side of epochs: which one it has promised, and to which coordinator.
 
-An *epoch* is a ballot number as in Paxos. A member durably promises an epoch to the *first*
+A member durably promises an epoch to the *first*
 coordinator that requests it (P1). It *fences* an epoch by promising it to nobody (P3). So at most
 one node can write the database's record in an epoch, and none in a fenced epoch (P5).
 """

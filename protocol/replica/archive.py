@@ -15,9 +15,7 @@ upload only wastes bytes. With the receipt, a hibernating replica needs no timer
 
 Only committed entries are uploaded. :mod:`protocol.history.tail` deals with the rest of a log.
 
-To *archive* a log is to copy its committed writes into this node's *history* of the database. The
-*bucket* is the backup's object store. A *generation* is one of the Raft groups that a database has,
-one after the other, and its *origin* is the data with which it begins.
+To *archive* a log is to copy its committed writes into this node's *history* of the database.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 A query that another node has forwarded is never forwarded again. A hibernating database is woken
 first. The message for that is a *wake intent*. One serves all waiting clients, and says which sleep
-it ends, by that sleep's *epoch* or ballot number (P40). A node that is no member only sends
-intents, and never requests an epoch (P8)."""
+it ends, by that sleep's epoch (P40). A node that is no member only sends intents, and never
+requests an epoch (P8)."""
 
 from __future__ import annotations
 

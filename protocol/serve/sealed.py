@@ -1,10 +1,10 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
 The *copy* is the database file that the replica's last clean stop has left. It is *sealed* if the
-database's record certifies that all members stopped with the same data, and gives the *epoch* (the
-ballot number) and the Raft index of that stop. It is read only if it is sealed, and a start first
-revokes every reader (P34). Each permit follows a proof that the copy is current (P35). A node
-without a copy names the members instead, and wakes nothing.
+database's record certifies that all members stopped with the same data, and gives the epoch and the
+Raft index of that stop. It is read only if it is sealed, and a start first revokes every reader
+(P34). Each permit follows a proof that the copy is current (P35). A node without a copy names the
+members instead, and wakes nothing.
 
     clean stop → sealed by the record → a worker's request → proof → permit
     start requested → permits revoked → acknowledged → Start
@@ -83,7 +83,7 @@ def permit(turn: Turn, replica: Replica, worker: int) -> None:
     readers = replica.gate.readers
     creation = replica.record.creation
     readers.admit(worker)
-    copy = (replica.incarnation, replica.internal, readers.generation)
+    copy = (replica.incarnation, replica.internal, readers.revision)
     seal = held(replica)
     turn.act(SealedCopy(worker, creation.app, creation.name, *copy, open=True, seal=seal))
 
@@ -166,7 +166,7 @@ def suspend(turn: Turn, replica: Replica) -> None:
     readers = replica.gate.readers
     creation = replica.record.creation
     for worker in readers.close():
-        copy = (replica.incarnation, replica.internal, readers.generation)
+        copy = (replica.incarnation, replica.internal, readers.revision)
         turn.act(SealedCopy(worker, creation.app, creation.name, *copy, retry=retry))
 
 
@@ -193,4 +193,4 @@ def on_ack(turn: Turn, ack: SealedAck) -> None:
     (P34)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if replica is not None:
-        replica.gate.readers.acknowledge(ack.worker, ack.generation, ack.in_flight)
+        replica.gate.readers.acknowledge(ack.worker, ack.revision, ack.in_flight)

@@ -4,10 +4,8 @@ The values that are called *durable* are loaded from the store at boot. All othe
 node's process ends, and some rules depend on that: a vote to hibernate, for example, must be void
 after a restart (P32). Times are in µs on the node's monotonic clock.
 
-The *store* is the node's metadata database. It holds the *directory*, which has a *record* for each
-*incarnation* (one life of a database's name), and the node's *promises*, which are those of Paxos:
-for an *epoch* (a ballot number) of a database, or for the name of a new one. After each start the
-node is *syncing*, and promises nothing, until it has merged the directories of a majority.
+After each start the node is *syncing*, and promises nothing, until it has merged the directories of
+a majority.
 """
 
 from __future__ import annotations

@@ -5,11 +5,7 @@ by the modules that its docstring names, and by a few files of other layers.
 ``tests/test_architecture.py`` lists those files, and checks the rule. Times are in microseconds on
 the node's clock. A field is volatile unless it is marked as durable.
 
-Members change a database's *record* as in Paxos: an *epoch* is a ballot number, which a majority
-*promises* to the *coordinator* of an operation. A *generation* is one of the Raft groups that a
-database has, one after the other. The *gate* admits queries to the replica. A *seal* certifies that
-the replicas of a hibernating database are identical, so that their files may be read. A *wake
-intent* is the message that ends a hibernation.
+A *wake intent* is the message that ends a hibernation.
 """
 
 from __future__ import annotations
@@ -163,7 +159,7 @@ class Readers:
     """The seal of the last clean stop, as long as no rqlited has run on this replica since. An
     rqlited that is only starting does not count, so unlike ``epoch`` and ``index``, this field is
     kept when the readers are closed for that start."""
-    generation: int = 1
+    revision: int = 1
     """The version of the workers' permissions, by which late acknowledgements are recognized."""
     closing: bool = False
     """Whether the workers' permissions have been revoked, and none has been granted since."""
@@ -181,7 +177,7 @@ class Readers:
         """Permit this worker to read the sealed file. Acknowledgements of an earlier revocation no
         longer count."""
         if self.closing:
-            self.generation += 1
+            self.revision += 1
             self.closing = False
         self.workers.add(worker)
 
@@ -192,14 +188,14 @@ class Readers:
         self.index = -1
         if not self.workers:
             return ()
-        self.generation += 1
+        self.revision += 1
         self.closing = True
         return tuple(sorted(self.workers))
 
-    def acknowledge(self, worker: int, generation: int, in_flight: int) -> None:
-        """Note that a worker has acknowledged the revocation with this ``generation``. The worker
+    def acknowledge(self, worker: int, revision: int, in_flight: int) -> None:
+        """Note that a worker has acknowledged the revocation with this ``revision``. The worker
         no longer counts as a reader once ``in_flight``, the number of its running reads, is 0."""
-        if self.closing and generation == self.generation and not in_flight:
+        if self.closing and revision == self.revision and not in_flight:
             self.workers.discard(worker)
 
 
@@ -211,9 +207,8 @@ class GateState:
     open: bool = False
     handover: bool = False
     """Whether the gate is closed only until the leadership has passed to another member."""
-    generation: int = 0
-    """Counts the changes of the gate, so that late acknowledgements are recognized. It has nothing
-    to do with the database's generation."""
+    revision: int = 0
+    """Counts the changes of the gate, so that late acknowledgements are recognized."""
     acks: dict[int, int] = Factory(dict[int, int])
     """For each worker that has acknowledged the gate's latest change, the number of its queries
     that were then in flight (P30)."""

@@ -5,10 +5,6 @@ None of this is stored. A decision takes effect, and is announced, only after a 
 it durably: a majority of the members under a promised epoch (P6), or of the known nodes under an
 attempt at a creation (P11). So if a coordinator crashes, the next one simply takes a higher epoch
 or attempt.
-
-An *epoch* is a ballot number as in Paxos. A *generation* is one of the Raft groups that a database
-has, one after the other, and a *reconfiguration* replaces it by the next. A *gate* admits queries
-to one replica. A *seal* certifies that the replicas of a hibernating database are identical.
 """
 
 from __future__ import annotations

@@ -650,7 +650,7 @@ class Executor:
         served = self._served.get(action.incarnation, _Served())
         database_ids = (action.incarnation, action.app, action.name)
         gate = frames.Gate(
-            *database_ids, action.generation, action.open, *served, handover=action.handover
+            *database_ids, action.revision, action.open, *served, handover=action.handover
         )
         if action.open and (size := self._max_size_of(action.incarnation)):
             self._gateway.send(action.worker, frames.MaxSize(action.incarnation, size))
@@ -681,7 +681,7 @@ class Executor:
         self._gateway.send(frames.worker_of(action.request), action)
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
-        database_ids = (action.app, action.name, action.incarnation, action.generation)
+        database_ids = (action.app, action.name, action.incarnation, action.revision)
         frame = frames.SealedReplica(*database_ids, hops=action.hops, retry=action.retry)
         if action.open:
             assert action.seal is not None

@@ -12,9 +12,8 @@ A database that is created after a drop has a table of its own. A query that beg
 confirmed must not see the old one, and a failed drop must not take effect later.
 A restore or recovery begins a new table too, with exactly the rows of its position (H3).
 
-An *incarnation* is one of the databases that have had a name, and a *generation* is one of the Raft
-groups that it has in turn. A *sealed copy* is the file of a hibernating database, which is read
-without waking it. Each failed check raises Violation.
+A *sealed copy* is the file of a hibernating database, which is read without waking it. Each failed
+check raises Violation.
 """
 
 from __future__ import annotations

@@ -1,16 +1,12 @@
 """Checks how each generation of a database ends (H4, H5), and computes the rows with which the next
-must begin. A *generation* is one Raft group of a database; a restore, for example, ends it and
-begins another.
+must begin.
 
 The reference is the *ledger*, the simulator's own list of every write that a Raft group has
 committed. Majorities are counted from the rows and messages of the members, never from a
 coordinator's tally.
 
-A *record* is the entry that each node stores about a database. The next generation is the
-*successor*. A node proposes it in an *epoch*, which is a Paxos ballot, the old members accept it,
-and it is *published* once a node has stored a record of it. A *position* is a generation's number
-with a Raft index, and a generation's *origin* is the position whose rows it begins with. A
-*recovery* begins a successor although the majority of the old members is lost.
+A node proposes a successor in an epoch, the old members accept it, and it is *published* once a
+node has stored a record of it.
 """
 
 from __future__ import annotations

@@ -5,10 +5,7 @@ event would cost a hundred times the event (48 µs against 0.33). So each invari
 it could break, for the database concerned. All are checked periodically and at the end of a run.
 
 A node's *store* has its durable *rows*. One kind of row is a database's *record*, with its members
-and its phase. The members change it as in Paxos: an *epoch* is a ballot number, and a *promise*
-rejects lower ones. An *incarnation* is a database's unique id, its *internal name* is
-``<app>_<name>``, and a *generation* is one of the Raft groups that it has in turn. A *sleep* is a
-hibernation.
+and its phase. A database's *internal name* is ``<app>_<name>``. A *sleep* is a hibernation.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 Waiting for a condition instead of a fixed time keeps healthy runs short. A world that never becomes
 quiescent is checked when its time limit expires.
 
-A node's *directory* is its list of all databases of the cluster, with one *record* for each. A node
-is *synced* once it has fetched that list from its peers.
+A node is *synced* once it has fetched the directory from its peers.
 """
 
 from __future__ import annotations

@@ -4,12 +4,8 @@ This covers P2, P6, P11, P31 and P33. Majorities are counted from what each node
 stored or sent, never from the deciding node's own tally. An engine that counts a late response or
 the wrong set rarely causes harm in the same run, but is still reported here.
 
-A *record* is the entry that each node stores about a database, with its members and its phase. The
-members change it as in Paxos: an *epoch* is a ballot number, a *promise* rejects lower ones, and
-the *coordinator* is the node to which the epoch was promised. An *incarnation* is a database's
-unique id. A *sleep* is a hibernation, and its *seal* certifies that all members have stopped at the
-same Raft index. A drop has two phases: the members *prepare* it, and the coordinator commits it. A
-node is *syncing* while it fetches the records from its peers, for example after losing its store.
+A *sleep* is a hibernation, and its *seal* certifies that all members have stopped at the same Raft
+index. A drop has two phases: the members *prepare* it, and the coordinator commits it.
 """
 
 from __future__ import annotations

@@ -3,10 +3,8 @@
 Each disk has one for each incarnation, and so has the bucket. The model keeps rows instead of
 files, so segments that overlap simply merge. Retention is not modelled: nothing expires.
 
-A *generation* is one of the Raft groups that a database has in turn; a restore, for example, begins
-a new one. It is *published* once the nodes have agreed on it, and begins with the rows of its
-*origin*. A *position* is a generation's number with a Raft index. A *checkpoint* has all rows that
-the database had at one position.
+A generation is *published* once the nodes have agreed on it, and begins with the rows of its
+origin.
 """
 
 from __future__ import annotations

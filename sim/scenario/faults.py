@@ -7,8 +7,7 @@ A fault has *fired* when its time or moment has come, and it has found its targe
 waits for the next start, statement or put is only *armed* then. It has fired once it has hit one.
 
 A *moment* is a named event of the protocol (:mod:`sim.world.moments`), and a *put* is an upload to
-the backup bucket. The *story* is the readable log of the run. A *record* is the entry that a node
-has about a database.
+the backup bucket. The *story* is the readable log of the run.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Finds the origin of a fork, which is the history and position that the new database begins with.
 A real node does this before its engine gets ``CreateFrom``.
 
-A *fork* is a new database that begins as a copy of another. A *generation* is one of the Raft
-groups that a database has in turn, and a *position* is a generation's number with a Raft index. A
-*record* is the entry that a node has about a database, which names its current generation."""
+A *fork* is a new database that begins as a copy of another.
+"""
 
 from __future__ import annotations
 

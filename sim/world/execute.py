@@ -3,9 +3,8 @@
 An effect that promises an outcome gets exactly one, whatever happens to the process concerned. An
 outcome that arrives after its timeout is discarded.
 
-An *incarnation* is a database's unique id, and a *run* is one life of its rqlited process. A
-*sealed copy* is the file of a hibernating database, which a gateway worker may read while it has
-the node's *permit*.
+A *run* is one life of a database's rqlited process. A *sealed copy* is the file of a hibernating
+database, which a gateway worker may read while it has the node's *permit*.
 """
 
 from __future__ import annotations

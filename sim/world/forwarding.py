@@ -9,8 +9,7 @@ A query makes at most two hops, and only between gateways that trust each other.
 the next member only if it has not run; after a broken connection its outcome is unknown. If
 it reaches a node without a replica, the worker requests the route once more.
 
-A *route* is the list of a database's members that a gateway worker gets from its node. The local
-*gate* admits queries to this node's own replica while that is awake.
+A *route* is the list of a database's members that a gateway worker gets from its node.
 """
 
 from __future__ import annotations

@@ -3,9 +3,7 @@
 A transfer takes time, and uses the sources that are reachable when it ends. The random times come
 from a stream of their own, so history does not shift the rest of a run.
 
-A database's *history* is the archive of its Raft entries and snapshots. Each member has one, and so
-has the backup *bucket*. A *generation* is one of the Raft groups that a database has in turn, and
-the *sources* are the peers from which its first rows may be fetched.
+A generation's *sources* are the peers from which its first rows may be fetched.
 """
 
 from __future__ import annotations

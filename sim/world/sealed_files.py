@@ -4,9 +4,7 @@ The node remembers the seal and the file's stamp, and stores them beside the fil
 for later processes. The next start keeps the file readable under another name; the
 real node does so only for large databases.
 
-A *seal* certifies that all members have stopped for one hibernation at the same Raft index, so that
-their files can be read without a wake. A file's *stamp* changes whenever it is opened for writing.
-An *incarnation* is a database's unique id.
+A file's *stamp* changes whenever it is opened for writing.
 """
 
 from __future__ import annotations

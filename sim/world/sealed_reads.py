@@ -49,7 +49,7 @@ class SealedReads:
         self._schedule = machine.schedule
         self._rng = machine.streams["sealed"]
         self._closed: dict[str, int] = {}
-        """A database's id → the sequence number (``SealedCopy.generation``) of the node's last
+        """A database's id → the sequence number (``SealedCopy.revision``) of the node's last
         message that revoked the permit to read its sealed copy."""
         self._being_checked: dict[Database, list[Query]] = {}
         """For each database, the queries that wait while the node checks whether its sealed copy is
@@ -113,7 +113,7 @@ class SealedReads:
     def _close(self, permit: SealedCopy) -> None:
         """Handle the revocation of a permit: acknowledge it, interrupt the readers of that copy,
         and retry their queries."""
-        self._closed[permit.incarnation] = permit.generation
+        self._closed[permit.incarnation] = permit.revision
         readers = [
             reader for reader in self._readers if reader.permit.incarnation == permit.incarnation
         ]
@@ -153,7 +153,7 @@ class SealedReads:
 
     def closed(self, permit: SealedCopy) -> bool:
         """Return whether the worker has processed this revocation, and no reader is left."""
-        return self._closed.get(permit.incarnation, -1) >= permit.generation and not self.reading(
+        return self._closed.get(permit.incarnation, -1) >= permit.revision and not self.reading(
             permit.incarnation
         )
 

@@ -58,7 +58,6 @@ class WorkerGate:
 
     __slots__ = (
         "database",
-        "generation",
         "handover",
         "http",
         "in_flight",
@@ -66,6 +65,7 @@ class WorkerGate:
         "open",
         "reported_at",
         "reporting",
+        "revision",
         "suspected_at",
         "unreported",
     )
@@ -73,7 +73,7 @@ class WorkerGate:
     def __init__(self, incarnation: str, database: Database) -> None:
         self.incarnation = incarnation
         self.database = database
-        self.generation = -1
+        self.revision = -1
         """The sequence number of the node's latest order for this gate."""
         self.open = False
         self.handover = False
@@ -134,22 +134,22 @@ class Worker(Gateway):
 
     def on_gate(self, order: Gate) -> None:
         """Open or close a gate as the node orders, and acknowledge that. An order is ignored if one
-        with a higher ``generation`` has already arrived."""
+        with a higher ``revision`` has already arrived."""
         gate = self._gates.get(order.incarnation)
         if gate is None:
             gate = self._gates[order.incarnation] = WorkerGate(
                 order.incarnation, (order.app, order.name)
             )
-        if order.generation < gate.generation:
+        if order.revision < gate.revision:
             return
-        gate.generation = order.generation
+        gate.revision = order.revision
         gate.open = order.open
         gate.http = order.http
         gate.handover = order.handover
         self.leases.end(gate.incarnation)
         if (sessions := self.machine.sessions.get(gate.http)) is not None:
             sessions.require_barrier()
-        self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
+        self.notify_node(GateAck, self.number, gate.incarnation, gate.revision, gate.in_flight)
         if gate.open:
             self._gates_by_name[gate.database] = gate
             self._admit_waiting(gate.database)
@@ -422,7 +422,7 @@ class Worker(Gateway):
         gate.in_flight -= 1
         query.at_rqlited = False
         if gate.in_flight == 0 and not gate.open:
-            self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
+            self.notify_node(GateAck, self.number, gate.incarnation, gate.revision, 0)
             if (
                 self._gates_by_name.get(gate.database) is not gate
                 and self._gates.get(gate.incarnation) is gate

@@ -185,7 +185,7 @@ def of_any_closing() -> Switch:
         replica = turn.state.replicas.get(ack.incarnation)
         sealed.on_ack(
             turn,
-            ack if replica is None else evolve(ack, generation=replica.gate.readers.generation),
+            ack if replica is None else evolve(ack, revision=replica.gate.readers.revision),
         )
 
     return patch.dict(INPUTS, {SealedAck: credulous})

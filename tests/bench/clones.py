@@ -77,8 +77,8 @@ def copy_replica(model: ReplicaFiles, place: ReplicaFiles) -> None:
         copy_function=shutil.copyfile,
         dirs_exist_ok=True,
     )
-    # Without a witness, the first wake would compare the snapshot with a replay of its history.
-    shutil.copyfile(model.witness, place.witness)
+    # Without this mark, the first wake would compare the snapshot with a replay of its history.
+    shutil.copyfile(model.verified, place.verified)
     # Raft's snapshot has the ids of the members, and those contain the incarnation.
     for meta in place.rqlite.glob("*/*/meta.json"):
         meta.write_text(meta.read_text().replace(model.incarnation, place.incarnation))

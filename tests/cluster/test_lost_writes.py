@@ -78,7 +78,7 @@ async def lose_second_row(nodes: list[Node], *, pages_written_back: int = 0) -> 
 def remove_witnesses(nodes: list[Node]) -> None:
     """Make the replicas those of an earlier release."""
     for node in nodes:
-        files_of(node).witness.unlink()
+        files_of(node).verified.unlink()
 
 
 async def refused_position(node: Node) -> str:
@@ -150,7 +150,7 @@ async def serve_without_second_row(nodes: list[Node]) -> None:
     """Go on from the wrong snapshot, as 0.4.0 did, and write the row 3."""
     await lose_second_row(nodes)
     for files in map(files_of, nodes):
-        verification.store_witness(files, verification.sync(files))
+        verification.mark_verified(files, verification.sync(files))
     await insert(nodes[0], 3)
     assert await numbers(nodes[0]) == [1, 3]
 

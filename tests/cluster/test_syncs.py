@@ -245,7 +245,7 @@ async def test_history_is_durable_before_a_superseded_replica_is_deleted(cluster
     place = cluster.places["a"]
     place.archive(1, 4)
     files = replica(cluster.directory / "a", 5)
-    files.witness.touch()
+    files.verified.touch()
     Directories(cluster.directory / "a").set_aside(files)
     with traced(cluster.directory) as trace:
         segments.write_entries(place.own.path, ID, 1, 4, 5, [])
@@ -253,7 +253,7 @@ async def test_history_is_durable_before_a_superseded_replica_is_deleted(cluster
     assert trace.unsynced_at_removal("raft.db") == set()
 
 
-async def test_replica_without_a_witness_is_not_deleted_as_superseded(cluster: Cluster) -> None:
+async def test_unverified_replica_is_not_deleted_as_superseded(cluster: Cluster) -> None:
     place = cluster.places["a"]
     place.archive(1, 5)
     aside = Directories(cluster.directory / "a").set_aside(replica(cluster.directory / "a", 5))

@@ -4,9 +4,9 @@ The engine is pure, so it runs only once for each pair of node state and input. 
 million world states needs far fewer real steps.
 
 Two node states are equal if the engine cannot distinguish them. Times are relative to the node's
-clock, and sets and mappings are unordered. Derived fields are ignored, as are the numbers of
-probes and gate generations, whose responses arrive within the same step. Any other
-field is compared as it is, so a new field can enlarge the search but never hide a state.
+clock, and sets and mappings are unordered. Derived fields are ignored, as are the numbers of probes
+and gate revisions, whose responses arrive within the same step. Any other field is compared as it
+is, so a new field can enlarge the search but never hide a state.
 
 A node's state includes its durable rows, and a crash keeps only those. A crash within a step needs
 no state of its own: it equals a crash before the step, or one after it with its messages lost.
@@ -56,7 +56,7 @@ DERIVED: Final = frozenset(
         "sorted_names",
         "troubled",
         "probes",
-        "generation",
+        "revision",
         "spawned_at",
     }
 )
@@ -241,8 +241,8 @@ def at_once(action: fx.Action, now: int) -> ip.Input | None:
     match action:
         case fx.Fetch(request=request, incarnation=incarnation):
             return ip.Fetched(now, request, incarnation)
-        case fx.Gate(incarnation=incarnation, generation=generation):
-            return ip.GateAck(now, WORKER, incarnation, generation, 0)
+        case fx.Gate(incarnation=incarnation, revision=revision):
+            return ip.GateAck(now, WORKER, incarnation, revision, 0)
         case _:
             return None
 

@@ -89,7 +89,11 @@ async def _settled(node: SpawnedNode) -> bool:
 def statements(path: Path) -> list[list[object]]:
     """Index, time and the clients' statements of each Raft batch in a segment."""
     return [
-        [write.index, write.time, [origin["sql"] for origin in commands.origins(write.command)]]
+        [
+            write.index,
+            write.time,
+            [description["sql"] for description in commands.descriptions(write.command)],
+        ]
         for write in segment.read_entries(path)
     ]
 

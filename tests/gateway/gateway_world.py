@@ -239,7 +239,7 @@ class FakeEngine:
     directory: tuple[ApiKey, ...] = ()
     """API keys that a worker receives when it joins."""
     frames: list[FromWorker | WorkerLeft] = field(factory=list)
-    generation: int = 0
+    revision: int = 0
     _changed: trio.Event = field(factory=trio.Event)
     host: GatewayHost | None = None
 
@@ -333,13 +333,13 @@ class FakeEngine:
 
     def gate(self, app: str, name: str, *, is_open: bool, worker: int | None = None) -> int:
         assert self.host is not None
-        self.generation += 1
+        self.revision += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
         file = databases.get(url, "")
         raft = RaftPort(raft_ports.get(url, 1))
-        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file, raft=raft)
+        gate = Gate(f"{app}-{name}", app, name, self.revision, is_open, url, file, raft=raft)
         self.host.send(worker, gate)
-        return self.generation
+        return self.revision
 
     def grant(self, incarnation: str, seconds: float) -> None:
         assert self.host is not None
@@ -368,17 +368,17 @@ class FakeEngine:
         """Wait until a worker's latest report has so many permits in use."""
         await self.until(lambda: self.of(Used) and self.of(Used)[-1].in_flight == count)
 
-    async def acknowledged(self, generation: int) -> GateAck:
-        """The first acknowledgement of this generation. Its worker has read all earlier frames."""
+    async def acknowledged(self, revision: int) -> GateAck:
+        """The first acknowledgement of this revision. Its worker has read all earlier frames."""
         return await self.until(
-            lambda: next((a for a in self.of(GateAck) if a.generation == generation), None)
+            lambda: next((a for a in self.of(GateAck) if a.revision == revision), None)
         )
 
-    async def drained(self, generation: int) -> GateAck:
-        """The acknowledgement that would enable this generation's vote."""
+    async def drained(self, revision: int) -> GateAck:
+        """The acknowledgement that would enable this revision's vote."""
         return await self.until(
             lambda: next(
-                (a for a in self.of(GateAck) if (a.generation, a.in_flight) == (generation, 0)),
+                (a for a in self.of(GateAck) if (a.revision, a.in_flight) == (revision, 0)),
                 None,
             )
         )

@@ -346,7 +346,7 @@ def _object(data: bytes) -> None:
 
 def _request(command: bytes) -> None:
     with suppress(ValueError):
-        commands.origins(command)
+        commands.descriptions(command)
 
 
 def _command(body: bytes) -> bytes:

@@ -283,8 +283,8 @@ class ScriptedNode:
         self, incarnation: str = DATABASE, *, worker: int = WORKER, in_flight: int = 0
     ) -> Output:
         """Acknowledge the latest change of the gate."""
-        generation = self.state.replicas[incarnation].gate.generation
-        return self.step(ip.GateAck, worker, incarnation, generation, in_flight)
+        revision = self.state.replicas[incarnation].gate.revision
+        return self.step(ip.GateAck, worker, incarnation, revision, in_flight)
 
     # --- rqlited ----------------------------------------------------------------------------------
 

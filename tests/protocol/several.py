@@ -424,7 +424,7 @@ class Several:
                     ip.GateAck,
                     worker=1,
                     incarnation=action.incarnation,
-                    generation=action.generation,
+                    revision=action.revision,
                     in_flight=0,
                 )
             case fx.Answer() | fx.Route():
@@ -440,7 +440,7 @@ class Several:
                 if not action.open and action.incarnation:
                     done = {
                         "incarnation": action.incarnation,
-                        "generation": action.generation,
+                        "revision": action.revision,
                         "in_flight": 0,
                     }
                     back(MILLISECOND, ip.SealedAck, worker=action.worker, **done)

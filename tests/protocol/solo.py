@@ -180,7 +180,7 @@ class Solo:
             ip.GateAck,
             worker=worker,
             incarnation=gate.incarnation,
-            generation=gate.generation,
+            revision=gate.revision,
             in_flight=in_flight,
         )
 
@@ -190,7 +190,7 @@ class Solo:
             ip.SealedAck,
             worker=copy.worker,
             incarnation=copy.incarnation,
-            generation=copy.generation,
+            revision=copy.revision,
             in_flight=in_flight,
         )
 

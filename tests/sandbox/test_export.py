@@ -79,7 +79,7 @@ def test_export_is_the_file_that_plain_sqlite_would_have(tmp_path: Path) -> None
     file = stored(tmp_path / "db", *SCHEMA)
     with closing(Replica(file)) as replica:
         keys = [Key("an idempotency key", "digest", b"", 1, 0)]
-        assert replica.apply(Batch((), keys=keys).statements(replica.position))
+        assert replica.apply(Batch((), keys=keys).statements(replica.writer_state))
     export, expected = exported(file), tmp_path / "expected"
     assert run(export, CATALOGUE) == run(expected, *SCHEMA, "VACUUM", CATALOGUE)
     assert run(export, "PRAGMA integrity_check") == [("ok",)]

@@ -62,7 +62,7 @@ def test_open_transaction_keeps_no_cache_for_the_pages_that_it_has_changed(
     sandbox: Sandbox,
 ) -> None:
     update = request("BEGIN", f"UPDATE t SET k = -k WHERE ({REPORT})")
-    lock = sandbox._replica.position
+    lock = sandbox._replica.writer_state
     reply = sandbox.run(SandboxJob("", [update], lock, session="open"))
     assert reply.in_transaction
     assert_cache_has_fitted_and_is_small_again(sandbox, reply)

@@ -15,8 +15,8 @@ gateway worker that sends a database's batches. ``head`` in the table ``state`` 
 that identifies the contents of the inner file, and each batch that changes them replaces it. A
 replica that has missed a batch sets it to NULL, and is not read.
 
-An *edit* is a position in the inner file (the page's number times :data:`PAGE`, plus an offset),
-and the bytes to put there. Inserting it into the view ``edits`` applies it.
+An *edit* is an offset in the inner file (the page's number times :data:`PAGE`, plus one in the
+page), and the bytes to put there. Inserting it into the view ``edits`` applies it.
 
 - An edit without bytes deletes the page's row.
 - An edit at the offset :data:`USABLE` has the page's new checksum, followed by the checksum that
@@ -97,7 +97,7 @@ TRAIL: Final = "CREATE TABLE IF NOT EXISTS trail (n INTEGER PRIMARY KEY, base, h
 writer takes over."""
 
 Edits = dict[int, bytes]
-"""Maps a position in the inner file to the bytes to put there. The edits are applied in the order
+"""Maps an offset in the inner file to the bytes to put there. The edits are applied in the order
 of the dictionary."""
 
 

@@ -3,8 +3,8 @@
 If SQLite fails to apply an entry, as after one I/O error, rqlited goes on with the next entry. The
 file then differs from what every other member, a restart and the backup make of the same log.
 
-A *batch* is a log entry with tenants' writes. A *takeover* is the entry with which a new writer
-raises the fencing token, after which the batches of earlier writers are *fenced*, and do nothing.
+A *takeover* is the entry with which a new writer raises the fencing token, after which the batches
+of earlier writers are *fenced*, and do nothing.
 
 Every batch and every takeover changes the row of the table ``state``, in the same transaction as
 its pages, and how it does so depends only on that row (:mod:`runtime.common.sql.batch`). So this

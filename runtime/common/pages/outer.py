@@ -1,8 +1,6 @@
 """Reads the pages of the inner file out of the outer file, and verifies each one.
 
-The *outer file* is the SQLite file that rqlited replicates. The *inner file* is the tenant's
-database, whose pages are the rows of the outer file's table ``pages``. The *head* is a random
-number that identifies the inner file's contents. See :mod:`runtime.common.pages.layout`.
+See :mod:`runtime.common.pages.layout`.
 
 The table ``pages`` is searched here, by its B-tree (https://sqlite.org/fileformat2.html#btree),
 because a query for each page would be several times slower. SQLite reads the other tables.

@@ -5,8 +5,7 @@ limits, and whether it may have written. The SQL or other work that it requests 
 The gateway may make several attempts at one request. If any attempt may have written, the error for
 the client says so, even if a later attempt certainly did nothing.
 
-An *incarnation* is the unique id of a database. One that is dropped and created again under the
-same name gets a new id. A *share* is the part of a worker's resources that one tenant may use
+A *share* is the part of a worker's resources that one tenant may use
 (:mod:`runtime.common.requests.shares`)."""
 
 from __future__ import annotations

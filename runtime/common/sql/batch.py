@@ -5,10 +5,10 @@ A *batch* is one transaction, and one entry of the Raft log. All its SQL is writ
 from a tenant or a sandbox is only ever an argument. A batch is sent in Protocol Buffers
 (:func:`encoded`), because rqlited's HTTP API takes no arguments that are blobs.
 
-A batch begins with the *fence*, with which each replica compares the writer's position and head
-with its own. The other statements take effect only if those are equal. A position is a
-fencing token, whose column is named ``epoch``, and a batch count. The *head* is a random number
-that identifies the database's contents. The *writer* is the gateway worker that sends the batches.
+A batch begins with the *fence*, with which each replica compares the writer's state and head with
+its own. The other statements take effect only if those are equal. That state is a fencing token,
+whose column is named ``epoch``, and a batch count. The *head* is a random number that identifies
+the database's contents. The *writer* is the gateway worker that sends the batches.
 
 =========================================  =======================================================
 The replica has …                          So the fence …
@@ -50,7 +50,7 @@ from runtime.common.sql.messages import STAGE_BYTES, ChangeSet, WriterState
 Sql = list[Any]
 """A statement in rqlite's format: its text, then its arguments."""
 
-POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
+WRITER_STATE: Final = "SELECT epoch, batches, began, writer FROM state"
 """The query for a replica's fencing token, its count of batches, and the start and writer of that
 token; see :class:`runtime.common.pages.layout.State`."""
 LARGEST: Final = 64 << 20
@@ -71,7 +71,7 @@ _EDITS: Final = (
     f"key + 0, substr(?, value >> {_LENGTH_BITS}, value & {(1 << _LENGTH_BITS) - 1}) "
     "FROM json_each(?)"
 )
-"""The part of a SELECT that yields the position and the bytes of each edit. Its two parameters are
+"""The part of a SELECT that yields the offset and the bytes of each edit. Its two parameters are
 the values that :func:`_packed` returns."""
 _EXECUTE: Final = 2
 """The type number of rqlited's command that runs statements. It is also the number of the protobuf
@@ -124,14 +124,14 @@ class Batch:
     """What a batch commits.
 
     Attributes:
-        origins: JSON values that describe its requests. They have no effect, and are there for
+        descriptions: JSON values that describe its requests. They have no effect, and are there for
             history to find in the log.
         changes: None if the inner file does not change. Its stages must have been sent.
         keys: The idempotency keys of its requests.
         foreign_keys: The new setting, if that changes.
     """
 
-    origins: Sequence[object]
+    descriptions: Sequence[object]
     changes: ChangeSet | None = None
     keys: Sequence[Key] = ()
     foreign_keys: bool | None = None
@@ -141,7 +141,7 @@ class Batch:
         only on a replica that has the fencing token and the batch count in ``after``. Raises
         :class:`Invalid`."""
         accepted = _accepted(after)
-        statements = [_fence(after, self.changes, self.origins)]
+        statements = [_fence(after, self.changes, self.descriptions)]
         if self.changes is not None:
             statements += _apply(self.changes, accepted)
         if self.keys:
@@ -199,8 +199,8 @@ def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
 def takeover(writer: int) -> list[Sql]:
     """Return the statements with which a new writer raises the fencing token, after which no batch
     of an earlier writer can take effect. ``writer`` is a random number that identifies this
-    takeover. The last result is the row of :data:`POSITION`."""
-    return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [TRAIL], [POSITION]]
+    takeover. The last result is the row of :data:`WRITER_STATE`."""
+    return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [TRAIL], [WRITER_STATE]]
 
 
 def expiry(before: int) -> list[Sql]:
@@ -213,8 +213,8 @@ def expiry(before: int) -> list[Sql]:
 
 def end_of(token: int) -> list[Sql]:
     """Return the statements that raise the fencing token if it still equals ``token``, so that no
-    later batch with that token takes effect. The last result is the row of :data:`POSITION`."""
-    return [[f"{_NEXT_TOKEN}0 WHERE epoch = ?", token], [POSITION]]
+    later batch with that token takes effect. The last result is the row of :data:`WRITER_STATE`."""
+    return [[f"{_NEXT_TOKEN}0 WHERE epoch = ?", token], [WRITER_STATE]]
 
 
 def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
@@ -237,7 +237,7 @@ def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
     return statements
 
 
-def _fence(after: WriterState, changes: ChangeSet | None, origins: Sequence[object]) -> Sql:
+def _fence(after: WriterState, changes: ChangeSet | None, descriptions: Sequence[object]) -> Sql:
     token = after.fencing_token
     batches = after.batches
     base, head = ("head", "head") if changes is None else (changes.base, changes.head)
@@ -248,10 +248,10 @@ def _fence(after: WriterState, changes: ChangeSet | None, origins: Sequence[obje
         f"UPDATE state SET head = iif({in_step}, {head}, NULL), epoch = {token}, "
         f"batches = max(batches, {batches}) + 1 WHERE epoch <= {token} AND ? NOT NULL"
     )
-    return [f"{reject}; {count}", orjson.dumps(origins).decode()]
+    return [f"{reject}; {count}", orjson.dumps(descriptions).decode()]
 
 
-def position_in_fence(sql: str) -> WriterState | None:
+def writer_state_in_fence(sql: str) -> WriterState | None:
     """Return the fencing token and the batch count that a batch expects, given the text of its
     first statement. Return None if that statement is not a fence, as in a takeover."""
     match = _COUNTED.search(sql)

@@ -37,7 +37,7 @@ from runtime.common.sql.work import Revert, RevertProgress
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.database.gates import Permit
-from runtime.gateway.database.write_lock import effect_of, origin
+from runtime.gateway.database.write_lock import description_of, effect_of
 from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restarted, restrict
 from runtime.gateway.routing.router import Local, Router
 
@@ -168,23 +168,23 @@ class _Revert:
                 self.doing = f"replicating {reverted.rows} rows"
                 keys = [writer.key(work.key, digest, _outcome(reverted))] if work.key else []
                 effect = effect_of(reply, 0)
-                write_origin = origin(call, [statement], effect)
+                description = description_of(call, [statement], effect)
                 await writer.commit(
-                    call, self._permit, reply.changes, keys, [write_origin], effect=effect
+                    call, self._permit, reply.changes, keys, [description], effect=effect
                 )
             return reverted
         finally:
             writer.release()
 
-    async def _apply(self, position: WriterState) -> Reply:
+    async def _apply(self, writer_state: WriterState) -> Reply:
         """Have the sandbox restore the reverted rows, while the write lock is held. If batches were
         written since the revert was planned, the sandbox is given those first."""
-        if self._page.batches < position.batches:
+        if self._page.batches < writer_state.batches:
             await self._read_log()
-            await self._plan(position.batches)
+            await self._plan(writer_state.batches)
         self.doing = "putting the rows back"
         step = reverts.Apply(self._work.skip_conflicts, self._work.dry_run)
-        return await self._step(step, lock=position)
+        return await self._step(step, lock=writer_state)
 
     async def _read_log(self) -> None:
         work = self._work

@@ -5,22 +5,20 @@ A database may hibernate only when no query is in flight (P30). So:
 - A query holds a permit while it is at rqlited, from :meth:`Gates.enter` to :meth:`Gates.leave`.
   Only an open gate issues permits.
 - When a gate closes, the worker acknowledges it with the number of queries in flight *for that
-  incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
-  that, nothing enters until the gate opens with a higher generation.
+  incarnation*, including those of earlier revisions. The node votes for sleep only at 0. After
+  that, nothing enters until the gate opens with a higher revision.
 - A *passive* query is included in that number, but is not reported as a use of the database, so it
   does not keep an idle database awake.
 - Each change of a gate ends the database's read lease before the change is acknowledged (P80).
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
-- The node numbers the changes of a gate with a *generation*. A frame with a lower generation than
+- The node numbers the changes of a gate with a *revision*. A frame with a lower revision than
   the known one is ignored, and not acknowledged.
 - Nothing enters a stalled rqlited while other members serve the database.
 - Nothing enters a run of rqlited that is about to be restarted.
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
   when the node that would close it is dead.
 
-An *incarnation* is the unique id of a database, which a later database of the same name does not
-share. The class is synchronous, so no query can enter between a check and the action that follows
-it.
+The class is synchronous, so no query can enter between a check and the action that follows it.
 """
 
 from __future__ import annotations
@@ -143,7 +141,7 @@ class Gates:
         the gate is open. A message that is older than the known state is ignored, and the result is
         False."""
         known = self._gates.get(gate.incarnation)
-        if known is not None and gate.generation < known.generation:
+        if known is not None and gate.revision < known.revision:
             return False
         self._gates[gate.incarnation] = gate
         self.leases.end(gate.incarnation)
@@ -154,7 +152,7 @@ class Gates:
         return gate.open
 
     def _acknowledge(self, gate: Gate, counts: _Counts) -> None:
-        self.send(GateAck(0, self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        self.send(GateAck(0, self.worker, gate.incarnation, gate.revision, counts.in_flight))
         counts.reported_in_flight = counts.in_flight
 
     def forget(self, incarnation: str) -> None:

@@ -81,7 +81,7 @@ contacting its leader, which might be down."""
 _STRONG: Final = "/db/query?level=strong&noparse"
 _WEAK: Final = "/db/query?level=weak&noparse"
 _TRIVIAL_QUERY: Final = b'["SELECT 1"]'
-_POSITION: Final = orjson.dumps([batch.POSITION])
+_WRITER_STATE: Final = orjson.dumps([batch.WRITER_STATE])
 _STATUS_ERRORS: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
 
 T = TypeVar("T")
@@ -306,12 +306,12 @@ class Replica:
             self.trusted = True
         return results, leads
 
-    async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
+    async def writer_state(self, permit: Permit, level: str, deadline: float) -> list[int]:
         """Query rqlited at the consistency ``level`` for the database's fencing token and batch
-        count. Returns the whole row of :data:`batch.POSITION`, which begins with these two. Raises
-        :class:`Retry`."""
+        count. Returns the whole row of :data:`batch.WRITER_STATE`, which begins with these two.
+        Raises :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
-        (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
+        (result, *_), _ = await self.request(permit, target, _WRITER_STATE, deadline)
         if not result.get("values"):
             raise Retry(failure(str(result.get("error")), write=False))
         return result["values"][0]
@@ -331,7 +331,7 @@ class Replica:
         if consistency == "none":
             return 0
         if call.stand_in:
-            token, batches, *_ = await self.position(permit, "strong", call.deadline)
+            token, batches, *_ = await self.writer_state(permit, "strong", call.deadline)
             await self.reached(permit, WriterState(token, batches), call.deadline)
             return batches
         strong = consistency == "strong"
@@ -368,17 +368,17 @@ class Replica:
         if comparison.row is None:
             raise _behind()
 
-    async def reached(self, permit: Permit, position: WriterState, deadline: float) -> Row:
+    async def reached(self, permit: Permit, writer_state: WriterState, deadline: float) -> Row:
         """Wait until the database file has at least the fencing token and batch count of
-        ``position``, and agrees with its Raft log. Returns the file's row with these values. Raises
-        :class:`Retry`."""
+        ``writer_state``, and agrees with its Raft log. Returns the file's row with these values.
+        Raises :class:`Retry`."""
         clock = asyncio.get_running_loop().time
         until = None
         while True:
             row = (self._log_check.compare_quickly() or await self._compare()).row
             if row is not None and (row.fencing_token, row.batches) >= (
-                position.fencing_token,
-                position.batches,
+                writer_state.fencing_token,
+                writer_state.batches,
             ):
                 return row
             if row is None:

@@ -1,7 +1,7 @@
 """Reads hibernating databases from their sealed replicas, without waking them.
 
-A *seal* certifies that the replicas of a hibernating database are identical. The node *opens* a
-sealed replica to let this worker read its file, and *closes* it to withdraw that permission.
+The node *opens* a sealed replica to let this worker read its file, and *closes* it to withdraw that
+permission.
 
 A read requires that the other members confirm, after it arrived, that the database still
 hibernates (P35). Only the file that the seal names is read (P34).
@@ -154,7 +154,7 @@ class SealedReader:
 
     def _acknowledge(self, replica: SealedReplica, in_flight: int) -> None:
         self.send(
-            SealedAck(0, self.config.worker, replica.incarnation, replica.generation, in_flight)
+            SealedAck(0, self.config.worker, replica.incarnation, replica.revision, in_flight)
         )
 
     def _give_up(self, readings: list[_Reading]) -> None:

@@ -10,10 +10,6 @@ node has not confirmed counts as missing. It passes if all of the following hold
 - A hibernating database is sealed (P34), or the logs of its members end at the same entry. A member
   that is behind catches up only while its database runs, so the check wakes such databases.
 
-A hibernating database is *sealed* if its replicas have stopped cleanly with identical contents.
-Their files can then be read without a wake. The seal is stored in the database's *record*, its
-entry in the directory.
-
 See ``specs/design/membership.md#rolling-restarts``.
 """
 

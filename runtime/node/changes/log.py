@@ -8,12 +8,6 @@ replica's batch count has passed that number.
 
 Numbers have no gaps either. So a cursor is the next number, and a write that history no longer has
 cannot be skipped unnoticed. The position in a cursor only says where to begin reading.
-
-A *batch* is one Raft log entry with the writes of several client requests. Its *writer* is the
-gateway worker that sent it. A writer that takes over a database gets a higher *fencing token*, and
-later batches with an older token have no effect: they are *fenced*. A database has one Raft group
-after another, its *generations*: a restore, for example, begins a new one. A *position* is a
-generation and a Raft index in it. *History* is the archived part of the log.
 """
 
 from __future__ import annotations
@@ -267,7 +261,7 @@ def _add(by_number: dict[int, _Logged], writes: list[Write], generation: int, fi
         if batch is not None and batch.number >= first:
             earlier = by_number.get(batch.number)
             if earlier is None or batch.fencing_token >= earlier.fencing_token:
-                effects = [*map(commands.effect_of, batch.origins)]
+                effects = [*map(commands.effect_of, batch.descriptions)]
                 position = Position(generation, write.index)
                 by_number[batch.number] = _Logged(
                     position, write.time, batch.fencing_token, effects

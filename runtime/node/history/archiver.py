@@ -6,12 +6,8 @@ and after each Raft snapshot, which is the only thing that truncates a log (H2),
 of the retention. So archiving adds no work to a write itself. It runs in threads, because hashing,
 compression and disk access release the interpreter's lock.
 
-A database has one Raft group after another, its *generations*: a restore, for example, begins a new
-one. A *position* is a generation and a Raft index in it. A database's *history* is its archived
-Raft log, in immutable files called *segments*. A *checkpoint* is a segment with the database's
-pages at one position. A *link* is an empty segment that records the start of a generation. An
-*idle* segment is an empty one that stands for log entries without a write. A replica is *set aside*
-when its files are moved away, to be deleted later.
+A *link* is an empty segment that records the start of a generation. An *idle* segment is an empty
+one that stands for log entries without a write.
 """
 
 from __future__ import annotations
@@ -186,7 +182,7 @@ class Archiver:
         on an error."""
         history = self.history(files.incarnation)
         with suppress(HistoryError, OSError):
-            if not files.witness.exists():
+            if not files.verified.exists():
                 # The replica's snapshot was never verified, so it may have rows that history
                 # cannot rebuild.
                 return False

@@ -7,11 +7,8 @@ segment with all its writes, and one checkpoint. Every position can still be res
 Like :mod:`runtime.node.history.timeline`, this module is pure, and serves both a directory and a
 bucket.
 
-A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
-is a Raft index in one of the database's successive Raft groups, its *generations*. A *checkpoint*
-is a segment with the database's pages at one position. A *full* one has all pages, and any other
-only those that differ from its parent. A *bookmark* is a position that a user has named, and that
-must stay restorable.
+A *full* checkpoint has all pages, and any other only those that differ from its parent. A
+*bookmark* is a position that a user has named, and that must stay restorable.
 
 See ``specs/design/history.md#compaction-and-retention``.
 """

@@ -7,13 +7,9 @@ looks at one directory, and to erase a history is to delete it.
 The caller runs one of ``archive``, ``checkpoint``, ``keep_tail`` and ``prune`` at a time. Readers
 take no lock, so a compaction may replace a file between their listing and their read.
 
-A database has one Raft group after another, its *generations*: a restore, for example, begins a new
-one. A *position* is a generation and a Raft index in it. A generation starts with the contents of
-its *origin*, a position in this or another history. A database's *history* is its archived Raft
-log, in immutable files called *segments*. A *checkpoint* is a segment with the database's pages at
-one position. Its *chain* is a full checkpoint and the incremental ones that lead from there to it.
-A *link* is an empty segment that records the start of a generation. A *pin* is like a link, but for
-a generation that is only proposed. An *idle* segment is an empty one that stands for log entries
+A checkpoint's *chain* is a full checkpoint and the incremental ones that lead from there to it. A
+*link* is an empty segment that records the start of a generation. A *pin* is like a link, but for a
+generation that is only proposed. An *idle* segment is an empty one that stands for log entries
 without a write. A *tail* has the last writes of a stopped log, which count as committed only once a
 link names their end. A *plan* lists the segments that rebuild one position.
 """

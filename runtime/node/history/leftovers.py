@@ -9,8 +9,7 @@ applications evict anything.
 While the disk is short, a replica that has moved to another node goes at once. Otherwise no move
 would make room, and an unhealthy node would give up every replica instead of a few.
 
-A *history* is a database's archived Raft log. A replica is *set aside* when its files are moved
-away, to be deleted later. A *leftover* is such a replica, or the history of a dropped database.
+A *leftover* is a replica that was set aside, or the history of a dropped database.
 """
 
 from __future__ import annotations

@@ -9,9 +9,6 @@ Later writes displace both kinds of copies, but an idle database would keep them
 - The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
   member has the writer delete it. That wakes the database once.
 
-A database's *history* is its archived Raft log. A hibernating database is *sealed* if its replicas
-have stopped cleanly with identical contents. Their files can then be read without a wake.
-
 See ``specs/design/history.md#compaction-and-retention``.
 """
 

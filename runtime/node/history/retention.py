@@ -5,9 +5,7 @@ History never stops a write. If the disk gets short, or an application's histori
 its databases may, the largest histories lose their oldest parts early, and the status says so.
 Bookmarks and the present state always stay.
 
-A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
-is a point in that log. A *checkpoint* is a segment with the database's pages at one position. A
-*bookmark* is a position that a user has named, and that must stay restorable.
+A *bookmark* is a position that a user has named, and that must stay restorable.
 """
 
 from __future__ import annotations

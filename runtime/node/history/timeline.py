@@ -8,14 +8,10 @@ A position is built from the newest complete checkpoint at or before it, by repl
 between. If its generation has no such checkpoint, the replay starts from the generation's origin,
 which is planned in the same way. A checkpoint is *complete* if all that it builds on are present.
 
-A database has one Raft group after another, its *generations*: a restore, for example, begins a new
-one. A *position* is a generation and a Raft index in it. A generation starts with the contents of
-its *origin*, a position in this or another history. A database's *history* is its archived Raft
-log, in immutable files called *segments*. A *checkpoint* is a segment with the database's pages at
-one position. A *link* is an empty segment that records the start of a generation. A *pin* is like a
-link, but for a generation that is only proposed. An *idle* segment is an empty one that stands for
-log entries without a write. A *tail* has the last writes of a stopped log, which count as committed
-only once a link names their end.
+A *link* is an empty segment that records the start of a generation. A *pin* is like a link, but for
+a generation that is only proposed. An *idle* segment is an empty one that stands for log entries
+without a write. A *tail* has the last writes of a stopped log, which count as committed only once a
+link names their end.
 """
 
 from __future__ import annotations

@@ -4,9 +4,6 @@ They *rehearse* migrations, which means to run them on each database and discard
 they change the stored migration set. :mod:`runtime.node.migrations.rollouts` then migrates the
 databases.
 
-A *migration set* has the migrations of an application's databases whose names match one pattern.
-Its *plan* lists them in order, and a *schema* is the number of one of them. A *push* stores a
-folder of migrations in it, and a *rollout* then applies them.
 
 See ``specs/design/migrations.md``.
 """

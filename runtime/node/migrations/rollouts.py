@@ -4,11 +4,7 @@ All progress is in the stored set and in the databases themselves, so another no
 dead one has stopped. If two nodes run the same rollout, they only waste time: a migration is
 applied once, and a set advances by compare-and-swap.
 
-The *coordinator* is the live node with the lowest peer id. A *migration set* has the migrations of
-an application's databases whose names match one pattern. Its *plan* lists them in order, and a
-*schema* is the number of one of them. A *rollout* applies new migrations in *waves*: to one
-database, to ten more, to those that are awake or slow to migrate, and on request to the rest. An
-*undo* withdraws the migrations of the last push, and restores each database to its state before
+An *undo* withdraws the migrations of the last push, and restores each database to its state before
 them.
 
 See ``specs/design/migrations.md#rollouts``.

@@ -115,6 +115,6 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
     sync_file(files.raft_log)
     sync_directory(snapshot)
     sync_directory(files.rqlite)
-    verification.store_witness(files, verification.sync(files))
+    verification.mark_verified(files, verification.sync(files))
     directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     make_durable(files)

@@ -355,9 +355,9 @@ class Run:
         """If another program has written to the snapshot, delete ``witness.json``, so that the next
         start compares the snapshot with history. Returns whether there was such a write. Raises
         OSError."""
-        if was_written := verification.was_written_since_witness(self.files):
+        if was_written := verification.was_written_since_verified(self.files):
             self.on_touch("another program has written to its snapshot")
-            self.files.witness.unlink()
+            self.files.verified.unlink()
         return was_written
 
     def end_touched(self, because: str) -> None:
@@ -430,7 +430,7 @@ class Run:
             applied = await self.applied_index(_seconds_left(deadline))
             # An entry may have failed since the first check. Then nothing may use this snapshot.
             await self.verify(_seconds_left(deadline))
-            await threads.run(verification.store_witness, self.files, synced)
+            await threads.run(verification.mark_verified, self.files, synced)
         except outer.Touched as touch:
             self.end_touched(str(touch))
             return Reached(ok=False, error=str(touch))
@@ -474,7 +474,7 @@ class Run:
     async def sync_received(self) -> None:
         """Sync a snapshot that a leader may have sent. The engine must not learn the applied index
         before that, because it then removes the member that this one replaces. Raises OSError."""
-        if self.files.suspect.exists() and not verification.has_witness(self.files):
+        if self.files.suspect.exists() and not verification.is_verified(self.files):
             await self._sync()
             # rqlited creates the log and the folder of snapshots without syncing their names.
             await threads.run(sync_directory, self.files.rqlite)

@@ -5,19 +5,19 @@ to other members. It checks no page in either case. It also never syncs a snapsh
 it syncs the snapshot's index, deletes the previous snapshot, and cuts the log. So a snapshot is
 suspect from before anybody changes it until the node has synced it. Three files record that:
 
-- The *witness* names the last snapshot that the node has checked and synced. Any other snapshot is
-  verified before rqlited starts. That covers one that a leader has sent, of which the node learns
-  only afterwards, and one that an earlier release has left.
+- The mark ``verified`` names the last snapshot that the node has checked and synced. Any other
+  snapshot is verified before rqlited starts. That covers one that a leader has sent, of which the
+  node learns only afterwards, and one that an earlier release has left.
 - The mark ``unsynced`` is durable before a snapshot is changed in place. A power cut can then leave
   it *torn*: a mixture of old and new pages, whose checksums are all right. No verification would
   show that, so a torn snapshot counts as damaged.
 - The mark ``suspect`` has the snapshot verified even while rqlited runs. It is set when damage is
   found anywhere in the replica, and when the snapshot is sent or received.
 
-    verified → intact:  it is synced, and the witness names it
+    verified → intact:  it is synced, and ``verified`` names it
              → damaged: rqlited is killed → history supplies the same position → it starts
 
-The *history* is the archive of the database's committed Raft entries and past snapshots. The member
+The member
 keeps its Raft log and its vote, so a repair needs no leader and can lose no write.
 
 See ``specs/design/rqlite.md#damaged-replicas``.
@@ -82,55 +82,55 @@ def mark(files: ReplicaFiles) -> None:
         files.suspect.touch()
 
 
-def witnessed(files: ReplicaFiles) -> Anchor | None:
+def last_verified(files: ReplicaFiles) -> Anchor | None:
     """Return the snapshot that the replica's ``witness.json`` records as checked and synced, or
     None if that file is missing or unreadable."""
     try:
-        return msgspec.json.decode(files.witness.read_bytes(), type=Anchor)
+        return msgspec.json.decode(files.verified.read_bytes(), type=Anchor)
     except (OSError, ValueError, msgspec.MsgspecError):
         return None
 
 
-def store_witness(files: ReplicaFiles, snapshot: Anchor | None) -> None:
+def mark_verified(files: ReplicaFiles, snapshot: Anchor | None) -> None:
     """Record in ``witness.json`` that ``snapshot``, a result of :func:`sync`, is durable and lacks
     no write. Does nothing if it is None. This blocks. Raises OSError."""
     if snapshot is not None:
-        write_atomic(files.witness, msgspec.json.encode(snapshot))
+        write_atomic(files.verified, msgspec.json.encode(snapshot))
 
 
-def has_witness(files: ReplicaFiles) -> bool:
+def is_verified(files: ReplicaFiles) -> bool:
     """Return whether ``witness.json`` records the replica's newest snapshot as checked and synced:
     its index, term and ``state`` row must all match."""
     snapshot = _newest_anchor(files)
-    return snapshot is not None and snapshot == witnessed(files)
+    return snapshot is not None and snapshot == last_verified(files)
 
 
-def was_written_since_witness(files: ReplicaFiles) -> bool:
-    """Return whether another program has written to the snapshot that the witness names. rqlited
+def was_written_since_verified(files: ReplicaFiles) -> bool:
+    """Return whether another program has written to the snapshot that ``verified`` names. rqlited
     changes a snapshot only after the node has set the mark ``unsynced``, or replaces it with a
     later one from its leader."""
-    witness = witnessed(files)
+    verified = last_verified(files)
     snapshot = newest_snapshot(files)
-    if witness is None or snapshot is None or files.unsynced.exists():
+    if verified is None or snapshot is None or files.unsynced.exists():
         return False
     try:
-        is_newer = snapshot[0].stat().st_mtime_ns > files.witness.stat().st_mtime_ns
+        is_newer = snapshot[0].stat().st_mtime_ns > files.verified.stat().st_mtime_ns
     except OSError:
         return False
-    return (is_newer or is_unfinished(files)) and witness.at == snapshot_index(files)
+    return (is_newer or is_unfinished(files)) and verified.at == snapshot_index(files)
 
 
 def may_be_torn(files: ReplicaFiles) -> bool:
     """Return whether the snapshot has been changed in place, and was not synced afterwards. rqlited
     durably publishes the new index before it changes a page, so a snapshot that still has its
-    witness is untouched."""
-    return files.unsynced.exists() and not has_witness(files)
+    mark ``verified`` is untouched."""
+    return files.unsynced.exists() and not is_verified(files)
 
 
 def is_trusted(files: ReplicaFiles) -> bool:
     """Return whether the snapshot has been checked and synced, and is not marked as suspect or
     unsynced, so that rqlited may start without :func:`repair`."""
-    return has_witness(files) and not files.suspect.exists() and not files.unsynced.exists()
+    return is_verified(files) and not files.suspect.exists() and not files.unsynced.exists()
 
 
 def _newest_anchor(files: ReplicaFiles) -> Anchor | None:
@@ -168,13 +168,13 @@ def sync(files: ReplicaFiles) -> Anchor | None:
 
 
 def _mark_torn(files: ReplicaFiles) -> None:
-    files.witness.unlink(missing_ok=True)
+    files.verified.unlink(missing_ok=True)
     files.unsynced.touch()
     sync_directory(files.path)
 
 
 async def verify(files: ReplicaFiles, compare: Compare | None = None) -> None:
-    """Verify the snapshot. If it is intact, sync it, store its witness, and remove the mark
+    """Verify the snapshot. If it is intact, sync it, mark it as verified, and remove the mark
     ``suspect``. rqlited must not take a snapshot meanwhile. Raises :class:`outer.Damaged`,
     OSError, and what ``compare`` raises."""
     if (snapshot := newest_snapshot(files)) is None:
@@ -183,10 +183,10 @@ async def verify(files: ReplicaFiles, compare: Compare | None = None) -> None:
         raise LacksWrites("it was interrupted while it was being written, and cannot be verified")
     await threads.run(log_check.verify_snapshot, files, abandon_on_cancel=True)
     await threads.run(outer.verify, snapshot[0], abandon_on_cancel=True)
-    if not has_witness(files):
+    if not is_verified(files):
         if compare is not None:
             await compare(files)
-        await threads.run(store_witness, files, await threads.run(sync, files))
+        await threads.run(mark_verified, files, await threads.run(sync, files))
     # Keep the mark if the leader has sent a newer snapshot meanwhile, which is still unverified.
     if newest_snapshot(files) == snapshot:
         files.suspect.unlink(missing_ok=True)
@@ -235,7 +235,7 @@ def _replace(files: ReplicaFiles, intact: Path) -> None:
     delete_all_except(directory, file)
     files.anchor.unlink(missing_ok=True)
     files.suspect.unlink(missing_ok=True)
-    store_witness(files, sync(files))
+    mark_verified(files, sync(files))
     files.unsynced.unlink()
 
 

@@ -178,8 +178,8 @@ class ClusterTime(Service):
                 return
             wall, agreed = response
             readings[peer] = Interval(wall - received, wall - sent)
-            witness = None if agreed is None else Interval(agreed - received, agreed - sent)
-            self._update(readings, witness)
+            reported = None if agreed is None else Interval(agreed - received, agreed - sent)
+            self._update(readings, reported)
 
         self._update(readings, None)
         async with trio.open_nursery() as nursery:
@@ -210,19 +210,19 @@ class ClusterTime(Service):
         others = [reading for peer, reading in readings.items() if peer in state.known]
         return median([self._read_own_clock(), *others], len(state.known))
 
-    def _update(self, readings: dict[str, Interval], witness: Interval | None) -> None:
+    def _update(self, readings: dict[str, Interval], reported: Interval | None) -> None:
         """Adjust the estimate of the cluster's time to the readings that the current round has
-        collected so far. ``witness`` is the cluster's time according to the peer that has just
+        collected so far. ``reported`` is the cluster's time according to the peer that has just
         responded, if that peer knows it."""
         estimate = self._clock.estimate
         own = self._read_own_clock().high
         bounds = self._median(readings)
         boot = estimate.boot if estimate.agreed else None
-        if boot is None and witness is not None and witness.precise:
+        if boot is None and reported is not None and reported.precise:
             # If one of three nodes is down and the other two clocks differ, no majority shows which
             # is wrong. But the peer has kept the time on which an earlier majority agreed, so adopt
             # that.
-            boot = witness.nearest(own)
+            boot = reported.nearest(own)
         if bounds is not None and bounds.precise:
             if boot is None or abs(bounds.ahead_of(boot)) > TOLERANCE_NS:
                 # Begin with this machine's clock, because no round trip blurs its reading.

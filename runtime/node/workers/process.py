@@ -63,7 +63,7 @@ class WorkerProcess:
     """Whether the worker has reported that it serves."""
     closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
     """The sealed replicas that this worker was told to stop reading. It maps the incarnation to the
-    ``generation`` of that :class:`SealedReplica` frame, and to the time when it was sent. An entry
+    ``revision`` of that :class:`SealedReplica` frame, and to the time when it was sent. An entry
     is removed when the worker reports that no read is in flight."""
 
     def send(self, data: bytes) -> None:
@@ -83,11 +83,11 @@ class WorkerProcess:
         """If the frame tells the worker to stop reading a sealed replica, start the timeout
         (:data:`REVOKE_S`) within which the worker must confirm that with a :class:`SealedAck`."""
         if replica.incarnation and not replica.open:
-            self.closing[replica.incarnation] = (replica.generation, timeouts.now())
+            self.closing[replica.incarnation] = (replica.revision, timeouts.now())
 
     def note_closed(self, ack: SealedAck) -> None:
-        generation, _ = self.closing.get(ack.incarnation, (ack.generation + 1, 0.0))
-        if not ack.in_flight and generation <= ack.generation:
+        revision, _ = self.closing.get(ack.incarnation, (ack.revision + 1, 0.0))
+        if not ack.in_flight and revision <= ack.revision:
             del self.closing[ack.incarnation]
 
     async def write(self) -> None:

@@ -9,8 +9,8 @@
 
 The host stores no gates. After WorkerJoined, the engine sends the open ones to the new worker.
 
-A *frame* is a message on the *channel* between the node and one worker. A *gate* admits queries to
-one replica. A worker's *lease* is a periodic frame, without which it soon rejects requests.
+A *frame* is a message on the *channel* between the node and one worker. A worker's *lease* is a
+periodic frame, without which it soon rejects requests.
 """
 
 from __future__ import annotations

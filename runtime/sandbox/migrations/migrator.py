@@ -5,9 +5,8 @@ are off, so that dropping a rebuilt table deletes no child rows, and are checked
 The entry that records the migration is replicated in the same change set, so a repeated request
 finds it and does nothing.
 
-A *plan* is the ordered list of migrations. Its *baseline* is the last of those that databases had
-before Torpor began to migrate them. To *rebuild* a table is to create it anew, copy its rows, and
-drop the old one.
+A *plan* is the ordered list of migrations. To *rebuild* a table is to create it anew, copy its
+rows, and drop the old one.
 
 See ``specs/design/migrations.md#applying-a-migration``.
 """

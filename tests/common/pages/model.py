@@ -114,7 +114,7 @@ class Model:
         """Some stages may arrive, but not the last batch. Then another transaction commits."""
         sandbox = self.sandbox()
         reply = sandbox.prepare(request(*self.transaction()))
-        *stages, _ = sandbox.batches(reply, self.replica.position)
+        *stages, _ = sandbox.batches(reply, self.replica.writer_state)
         for stage in stages[: self.random.randrange(len(stages) + 1)]:
             assert self.replica.apply(stage)
         self.write()
@@ -132,7 +132,7 @@ class Model:
     def commit_late(self, sql: str = "INSERT INTO t VALUES (NULL, 7, '')") -> None:
         """SQLite reads the old contents between a commit and its arrival at the replica."""
         sandbox = self.sandbox()
-        batches = sandbox.batches(sandbox.prepare(request(sql)), self.replica.position)
+        batches = sandbox.batches(sandbox.prepare(request(sql)), self.replica.writer_state)
         count = "SELECT count(*) FROM sqlite_schema"
         assert rows_of(sandbox.read(count)) == self.oracle.execute(count).fetchall()
         assert all(map(self.replica.apply, batches))
@@ -141,11 +141,11 @@ class Model:
 
     def write_from_a_stale_replica(self) -> None:
         """The writer's replica lacks one commit. It sends three batches, and none has an effect."""
-        sandbox, stale = self.sandbox(), self.replica.position
+        sandbox, stale = self.sandbox(), self.replica.writer_state
         reply = sandbox.prepare(request("INSERT INTO t VALUES (NULL, 1, 'stale')"))
         self.commit(["INSERT INTO t VALUES (NULL, 2, 'fresh')"])
         key = batch.Key("stale", "", b"", 0, 0)
-        count = self.random.choice((stale.batches, self.replica.position.batches))
+        count = self.random.choice((stale.batches, self.replica.writer_state.batches))
         changes = reply.changes if count > stale.batches else None
         for n in range(3):
             sent = batch.Batch((), reply.changes if n else changes, [key])
@@ -175,7 +175,7 @@ class Model:
         if changes:
             self.commit(["UPDATE t SET k = k + 1"], sandbox=writer)
         else:
-            assert self.replica.apply(batch.Batch(()).statements(self.replica.position))
+            assert self.replica.apply(batch.Batch(()).statements(self.replica.writer_state))
         self.checkpoint()
         if is_open:
             reply = reader.run(SandboxJob("", [request(fetch=LIMITS.rows)], session="resume"))
@@ -221,7 +221,7 @@ class Model:
     def check_that_a_missed_batch_is_found(self) -> None:
         follower, sandbox = self.copy("follower"), self.sandbox()
         sql = f"{series(300)} INSERT INTO t SELECT NULL, i, randomblob(2000) FROM s"
-        batches = sandbox.batches(sandbox.prepare(request(sql)), self.replica.position)
+        batches = sandbox.batches(sandbox.prepare(request(sql)), self.replica.writer_state)
         pages = follower.db.execute("SELECT * FROM pages").fetchall()
         del batches[self.random.randrange(len(batches) - 1)]
         for statements in batches:
@@ -253,7 +253,7 @@ class Model:
             "UPDATE pages SET data = ? WHERE n = 1", [page + layout.checksum(1, page)]
         )
         try:
-            replica.apply(sandbox.batches(reply, replica.position)[0])
+            replica.apply(sandbox.batches(reply, replica.writer_state)[0])
         except apsw.ConstraintError:
             return
         raise AssertionError("the edit was applied")

@@ -70,7 +70,7 @@ class Replica:
         self.db.close()
 
     @property
-    def position(self) -> WriterState:
+    def writer_state(self) -> WriterState:
         return WriterState(*self.db.execute("SELECT epoch, batches FROM state").get)
 
     def apply(self, statements: Sequence[batch.Sql]) -> bool:
@@ -99,7 +99,7 @@ class Files(Protocol):
     def paths(self) -> Sequence[Path]: ...
 
     @property
-    def position(self) -> WriterState: ...
+    def writer_state(self) -> WriterState: ...
 
 
 class Sandbox:
@@ -136,7 +136,7 @@ class Sandbox:
 
     def prepare(self, *requests: Request) -> Reply:
         """Run requests under the write lock. Nothing is replicated."""
-        return self.run(SandboxJob("", [*requests], self._replica.position))
+        return self.run(SandboxJob("", [*requests], self._replica.writer_state))
 
     def batches(self, reply: Reply, after: WriterState) -> list[list[batch.Sql]]:
         """Return the batches that a writer at this position would send for the last reply."""
@@ -150,7 +150,7 @@ class Sandbox:
         """Run requests under the write lock, and replicate their changes."""
         assert isinstance(self._replica, Replica)
         reply = self.prepare(*requests)
-        for statements in self.batches(reply, self._replica.position):
+        for statements in self.batches(reply, self._replica.writer_state):
             assert self._replica.apply(statements)
         return reply
 

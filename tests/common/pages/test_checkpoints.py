@@ -34,7 +34,7 @@ def cause(event: str, replica: Replica, writer: Sandbox) -> None:
     if event == "write":
         writer.write(request("UPDATE t SET k = k + 1"))
     elif event == "empty batch":
-        assert replica.apply(batch.Batch(()).statements(replica.position))
+        assert replica.apply(batch.Batch(()).statements(replica.writer_state))
     else:
         replica.checkpoint(event)
 

@@ -39,7 +39,7 @@ def test_no_request_of_a_writer_looks_like_a_foreign_write(tmp_path: Path) -> No
         ):
             replica.apply(statements)
             outer.state_of(*replica.paths)
-        assert replica.position == WriterState(4, 3)
+        assert replica.writer_state == WriterState(4, 3)
         replica.checkpoint()
         sandbox.write(request("INSERT INTO t VALUES (1)"))
         assert rows_of(sandbox.read("SELECT n FROM t")) == [(1,)]

@@ -101,7 +101,7 @@ def test_batch_that_applies_stages_writes_each_page_about_once(tmp_path: Path) -
         sandbox.write(request(FILL))
         reply = sandbox.prepare(request("UPDATE t SET v = randomblob(4000 + i % 2 * 500)"))
         assert reply.changes is not None
-        *stages, last = sandbox.batches(reply, replica.position)
+        *stages, last = sandbox.batches(reply, replica.writer_state)
         assert all(map(replica.apply, stages))
         before = psutil.Process().io_counters().write_chars
         assert replica.apply(last)
@@ -151,7 +151,7 @@ def test_session_write_that_times_out_while_it_commits_has_no_effect(tmp_path: P
                 f"{series(rows)} INSERT INTO t SELECT {next(unique)}{' + i' * width} FROM s"
             )
             late.seconds = 0
-            reply = sandbox.run(SandboxJob("", [late], replica.position, session="open"))
+            reply = sandbox.run(SandboxJob("", [late], replica.writer_state, session="open"))
             sandbox.runner.reset()
             assert (reply.outcomes[0].error is None) == (reply.changes is not None)
             return reply.changes is None

@@ -65,8 +65,8 @@ async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None
             offsets = (-1, 0, 0) if step < 270 else (-1, 0, 1)
             epoch, batches = (max(0, number + chance.choice(offsets)) for number in before[:2])
             changes = replace(NO_EDITS, base=chance.choice((before.head or 0, 7)), head=step)
-            origins = [secrets.token_hex(chance.choice((1, 3000)))]
-            written = batch.Batch(origins, chance.choice((changes, None)))
+            descriptions = [secrets.token_hex(chance.choice((1, 3000)))]
+            written = batch.Batch(descriptions, chance.choice((changes, None)))
             statements = written.statements(WriterState(epoch, batches))
             match chance.randrange(6):
                 case 0:

@@ -29,7 +29,9 @@ class Member:
 
     def prepare(self, *texts: str) -> Batches:
         """Return the batches that a writer on this member would send."""
-        return self.sandbox.batches(self.sandbox.prepare(request(*texts)), self.replica.position)
+        return self.sandbox.batches(
+            self.sandbox.prepare(request(*texts)), self.replica.writer_state
+        )
 
     def apply(self, batches: Batches) -> bool:
         """Returns whether the last batch has passed the fence."""
@@ -62,7 +64,7 @@ def test_batch_of_an_earlier_epoch_has_no_effect(members: list[Member], ablated:
     """The writer of that batch has already told its client that the write did not happen."""
     member = members[0]
     late = member.prepare(INCREMENT)
-    member.apply([batch.end_of(member.replica.position.fencing_token)])
+    member.apply([batch.end_of(member.replica.writer_state.fencing_token)])
     accepted = member.apply(cut(late, r"epoch <?= \d+ AND ", ablated))
     assert (accepted, member.read()) == ((True, (1, 0)) if ablated else (False, (0, 0)))
 
@@ -73,7 +75,7 @@ def test_batch_prepared_on_different_contents_has_no_effect(
     current, stale = members
     current.apply(current.prepare(INCREMENT_TWIN))
     stale.apply(stale.prepare("SELECT 1"))
-    assert current.replica.position == stale.replica.position
+    assert current.replica.writer_state == stale.replica.writer_state
     increment = cut(stale.prepare(INCREMENT), r" OR batches = \d+ AND head <> \d+", ablated)
     accepted = current.apply(increment)
     assert (accepted, current.read()) == ((True, (1, 1)) if ablated else (False, (0, 1)))

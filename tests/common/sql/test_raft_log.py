@@ -83,7 +83,7 @@ def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Databas
             for n, statement in enumerate(commands.request(command).statements):
                 sql, arguments = commands.statement(statement)
                 texts.add(sql)
-                # The argument of the fence is the origin, which only `torpor history` reads.
+                # The argument of the fence is the description, which only `torpor history` reads.
                 # Blobs are the bytes of pages.
                 others = [value for value in arguments if n and not isinstance(value, bytes)]
                 assert MARK not in sql + repr(others)

@@ -103,7 +103,7 @@ def differences_after(earlier: Request, how: str = "write") -> list[str]:
             earlier.read_only = True
             warm.run(SandboxJob("", [earlier]))
         else:
-            warm.run(SandboxJob("", [earlier], replica.position, session="open"))
+            warm.run(SandboxJob("", [earlier], replica.writer_state, session="open"))
             warm.runner.reset()
         if warm.runner.broken:  # Its process opens a new connection.
             return []

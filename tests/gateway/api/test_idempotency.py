@@ -248,7 +248,7 @@ def test_a_full_batch_stores_its_keys_with_one_statement_and_its_sweep_keeps_up(
 ) -> None:
     def store(at: int, expired: int) -> list[Key]:
         keys = [Key(f'"{at}\\{n}', str(n), bytes([n, 0]), at, expired) for n in range(GROUP)]
-        statements = Batch((), keys=keys).statements(replica.position)
+        statements = Batch((), keys=keys).statements(replica.writer_state)
         assert len(statements) == 3, "the fence, the keys and the sweep"
         assert replica.apply(statements)
         return keys
@@ -266,5 +266,5 @@ def test_idempotency_key_survives_clock_skew_between_gateways(tmp_path: Path) ->
     with closing(Replica(tmp_path / "db")) as replica:
         for key, at in (("other", now), ("key", now - 2 * day), ("another", now + 1)):
             batch = Batch((), keys=[Key(key, "digest", b"", at, at - day)])
-            assert replica.apply(batch.statements(replica.position))
+            assert replica.apply(batch.statements(replica.writer_state))
         assert replica.db.execute("SELECT 1 FROM keys WHERE key = 'key'").fetchall()

@@ -91,14 +91,12 @@ async def test_P30_export_holds_its_gate_until_the_client_finishes_or_disconnect
         await post(client, "exec", sql=LARGE)
         async with client.stream("GET", EXPORT) as out:
             assert out.status_code == 200
-            generation = served.engine.gate("one", "users", is_open=False)
+            revision = served.engine.gate("one", "users", is_open=False)
             ack = await served.engine.until(
-                lambda: next(
-                    (a for a in served.engine.of(GateAck) if a.generation == generation), None
-                )
+                lambda: next((a for a in served.engine.of(GateAck) if a.revision == revision), None)
             )
             assert ack.in_flight == 1
-        await served.engine.drained(generation)
+        await served.engine.drained(revision)
         served.engine.gate("one", "users", is_open=True)
         size = 0
         async with client.stream("GET", EXPORT) as out:

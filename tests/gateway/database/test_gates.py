@@ -28,17 +28,17 @@ class Station:
         self.gates = Gates(7, LEASE_S, self.sent.append, lambda: self.now)
 
     def update(
-        self, generation: int, *, is_open: bool, incarnation: str = "i1", name: str = "users"
+        self, revision: int, *, is_open: bool, incarnation: str = "i1", name: str = "users"
     ) -> bool:
-        url = f"http://127.0.0.1:{5000 + generation}"
-        return self.gates.update(Gate(incarnation, "app", name, generation, is_open, url))
+        url = f"http://127.0.0.1:{5000 + revision}"
+        return self.gates.update(Gate(incarnation, "app", name, revision, is_open, url))
 
     def enter(self, name: str = "users") -> Permit | None:
         return self.gates.enter("app", name)
 
     @property
     def acks(self) -> list[tuple[int, int]]:
-        return [(f.generation, f.in_flight) for f in self.sent if isinstance(f, GateAck)]
+        return [(f.revision, f.in_flight) for f in self.sent if isinstance(f, GateAck)]
 
     @property
     def used(self) -> list[tuple[int, int]]:
@@ -80,7 +80,7 @@ def test_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted(
     assert (old.url, new.url) == ("http://127.0.0.1:5001", "http://127.0.0.1:5003")
     s.update(4, is_open=False)
     assert s.acks[-1] == (4, 2), (
-        "a query let in by generation 1 still runs: the vote waits for it too"
+        "a query let in by revision 1 still runs: the vote waits for it too"
     )
     s.gates.leave(new)
     assert s.acks[-1] == (4, 2)
@@ -88,16 +88,14 @@ def test_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted(
     assert s.acks[-1] == (4, 0)
 
 
-def test_P30_gate_update_of_an_older_generation_is_ignored_and_not_acknowledged() -> None:
+def test_P30_gate_update_of_an_older_revision_is_ignored_and_not_acknowledged() -> None:
     s = Station()
     s.update(5, is_open=False)
     assert not s.update(4, is_open=True)
     assert s.enter() is None
     assert s.acks == [(5, 0)]
     s.update(5, is_open=False)
-    assert s.acks == [(5, 0), (5, 0)], (
-        "the same generation again is a repetition: acknowledged again"
-    )
+    assert s.acks == [(5, 0), (5, 0)], "the same revision again is a repetition: acknowledged again"
 
 
 def test_P30_a_query_of_a_forgotten_database_is_counted_when_it_returns() -> None:
@@ -196,8 +194,8 @@ def test_P30_a_permit_released_twice_counts_once() -> None:
 
 class AnyInterleaving(RuleBasedStateMachine):
     """Whatever the order of queries, ends, gates (overtaken ones too), forgetting and leases: an
-    acknowledgement that enables a vote (closed, nothing in flight, the newest generation) is true
-    when it is given, and stays true for that generation."""
+    acknowledgement that enables a vote (closed, nothing in flight, the newest revision) is true
+    when it is given, and stays true for that revision."""
 
     permits = Bundle("permits")
 
@@ -210,16 +208,16 @@ class AnyInterleaving(RuleBasedStateMachine):
 
     @rule(
         incarnation=st.sampled_from(["a", "b"]),
-        generation=st.integers(1, 6),
+        revision=st.integers(1, 6),
         is_open=st.booleans(),
     )
-    def gate(self, incarnation: str, generation: int, is_open: bool) -> None:
+    def gate(self, incarnation: str, revision: int, is_open: bool) -> None:
         known = self.newest.get(incarnation)
-        if known is not None and generation == known[0]:
-            is_open = known[1]  # the engine never gives one generation two meanings
-        if known is None or generation >= known[0]:
-            self.newest[incarnation] = (generation, is_open)
-        self.station.update(generation, is_open=is_open, incarnation=incarnation, name="users")
+        if known is not None and revision == known[0]:
+            is_open = known[1]  # the engine never gives one revision two meanings
+        if known is None or revision >= known[0]:
+            self.newest[incarnation] = (revision, is_open)
+        self.station.update(revision, is_open=is_open, incarnation=incarnation, name="users")
 
     @rule(incarnation=st.sampled_from(["a", "b"]))
     def forget(self, incarnation: str) -> None:
@@ -253,8 +251,8 @@ class AnyInterleaving(RuleBasedStateMachine):
     def every_acknowledgement_was_true(self) -> None:
         for frame in self.station.sent[self.seen :]:
             if isinstance(frame, GateAck):
-                generation, _is_open = self.newest[frame.incarnation]
-                assert frame.generation == generation, "only the newest generation speaks"
+                revision, _is_open = self.newest[frame.incarnation]
+                assert frame.revision == revision, "only the newest revision speaks"
                 assert frame.in_flight == self.flying.get(frame.incarnation, 0)
         self.seen = len(self.station.sent)
         assert in_flight(self.station.gates) == sum(self.flying.values())
@@ -266,7 +264,7 @@ class AnyInterleaving(RuleBasedStateMachine):
             if isinstance(frame, GateAck):
                 last[frame.incarnation] = frame
         for incarnation, ack in last.items():
-            if self.newest.get(incarnation) == (ack.generation, False) and ack.in_flight == 0:
+            if self.newest.get(incarnation) == (ack.revision, False) and ack.in_flight == 0:
                 assert self.flying.get(incarnation, 0) == 0, (
                     "a query passed after the vote was enabled"
                 )
@@ -287,7 +285,7 @@ def test_worker_does_not_acknowledge_a_close_that_it_has_not_read(reads: list[bo
             s.update(2, is_open=False)
             break
         assert s.enter() is not None
-        assert all(generation != 2 for generation, _ in s.acks)
+        assert all(revision != 2 for revision, _ in s.acks)
 
 
 def test_pause_drains_the_gate_until_its_deadline_or_the_next_run() -> None:

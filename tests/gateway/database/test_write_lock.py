@@ -183,9 +183,9 @@ def in_asyncio(test: Callable[..., Any]) -> Callable[..., None]:
 
 @in_asyncio
 async def test_queued_writes_share_one_batch_and_fail_separately(leader: Leader) -> None:
-    before = leader.file.position.batches
+    before = leader.file.writer_state.batches
     assert await asyncio.gather(*map(leader.insert, (1, -1, 2))) == ["ok", "sql-error", "ok"]
-    assert (leader.rows(), leader.file.position.batches) == ([1, 2], before + 1)
+    assert (leader.rows(), leader.file.writer_state.batches) == ([1, 2], before + 1)
 
 
 @in_asyncio
@@ -280,7 +280,7 @@ async def test_lost_response_is_resolved_unless_two_writers_have_taken_over(
             leader.apply(statements)
         for writer in range(takeovers):
             leader.apply(batch.takeover(writer))
-            leader.apply(batch.Batch(()).statements(leader.file.position))
+            leader.apply(batch.Batch(()).statements(leader.file.writer_state))
         raise Broken("the connection was reset")
 
     leader.deliver = lose_response

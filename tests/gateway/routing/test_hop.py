@@ -565,10 +565,10 @@ async def test_query_waits_for_a_handover_although_a_route_to_another_member_is_
         engine = two.outside.engine
         engine.urls[USERS] = rqlited.url
         engine.silent = True
-        engine.generation = engine.gate(*USERS, is_open=True) + 1
-        closed = Gate("one-users", *USERS, engine.generation, False, "", handover=True)
+        engine.revision = engine.gate(*USERS, is_open=True) + 1
+        closed = Gate("one-users", *USERS, engine.revision, False, "", handover=True)
         two.outside.host.send(None, closed)
-        await engine.acknowledged(closed.generation)
+        await engine.acknowledged(closed.revision)
 
         async def write() -> None:
             assert (await post(client, "exec", sql="INSERT INTO t VALUES (1)")).is_success

@@ -166,10 +166,10 @@ async def test_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_path:
         await world.engine.end_lease()
         with trio.fail_after(10):  # far below the timeout of a query
             assert await rows(client, COUNT) == [[0]]
-        generation = world.engine.gate("one", "users", is_open=False)
-        assert (await world.engine.acknowledged(generation)).in_flight == 1, "rqlited still has it"
+        revision = world.engine.gate("one", "users", is_open=False)
+        assert (await world.engine.acknowledged(revision)).in_flight == 1, "rqlited still has it"
         check.release.set()
-        await world.engine.drained(generation)
+        await world.engine.drained(revision)
 
 
 async def test_a_batch_that_reaches_a_replaced_leader_late_has_no_effect(

@@ -71,7 +71,7 @@ async def test_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_i
             world.engine.silent = True  # the engine ignores requests while it proposes
             closed = world.engine.gate("one", "users", is_open=False)
             first = await world.engine.until(
-                lambda: [a for a in world.engine.of(GateAck) if a.generation == closed]
+                lambda: [a for a in world.engine.of(GateAck) if a.revision == closed]
             )
             assert first[0].in_flight, "acknowledged at once, with what is still on its way"
             nursery.start_soon(slow)  # arrives during the drain
@@ -219,7 +219,7 @@ async def test_R37_a_write_beyond_its_deadline_times_out_and_stays_counted(
         assert late.json()["may_have_committed"] is True
         closed = world.engine.gate("one", "users", is_open=False)
         first = await world.engine.until(
-            lambda: [a for a in world.engine.of(GateAck) if a.generation == closed]
+            lambda: [a for a in world.engine.of(GateAck) if a.revision == closed]
         )
         assert first[0].in_flight, "rqlited still has it: the database must not hibernate now"
         batch.release.set()
@@ -252,7 +252,7 @@ async def test_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ever(
         worker.suspend()
         closed = world.engine.gate("one", "users", is_open=False)
         await world.engine.until(lambda: world.engine.of(WorkerLeft))
-        assert not [a for a in world.engine.of(GateAck) if a.generation == closed], (
+        assert not [a for a in world.engine.of(GateAck) if a.revision == closed], (
             "it never acknowledged"
         )
         await world.engine.until(lambda: len(world.engine.of(WorkerJoined)) == 2)

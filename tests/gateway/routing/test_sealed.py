@@ -37,17 +37,13 @@ async def asleep(copy: SealedReplica) -> AsyncIterator[World]:
 
 
 def closed(copy: SealedReplica) -> SealedReplica:
-    return SealedReplica(copy.app, copy.name, copy.incarnation, copy.generation + 1)
+    return SealedReplica(copy.app, copy.name, copy.incarnation, copy.revision + 1)
 
 
-async def acknowledged(world: World, generation: int) -> SealedAck:
+async def acknowledged(world: World, revision: int) -> SealedAck:
     return await world.engine.until(
         lambda: next(
-            (
-                a
-                for a in world.engine.of(SealedAck)
-                if (a.generation, a.in_flight) == (generation, 0)
-            ),
+            (a for a in world.engine.of(SealedAck) if (a.revision, a.in_flight) == (revision, 0)),
             None,
         )
     )
@@ -136,7 +132,7 @@ async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_w
                 await trio.sleep(0.02)
             del asleep.engine.sealed["one", "users"]
             asleep.host.send(1, closed(copy))
-            await acknowledged(asleep, copy.generation + 1)
+            await acknowledged(asleep, copy.revision + 1)
         assert [kind_of(answer) for answer in answers] == [ASLEEP.type] * 3
         first, last = (ack.in_flight for ack in asleep.engine.of(SealedAck))
         assert first > last == 0

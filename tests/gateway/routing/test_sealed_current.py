@@ -88,14 +88,14 @@ def test_close_that_crosses_a_request_is_not_taken_for_its_response() -> None:
         here = reader(node)
         earlier = asyncio.create_task(read(here, node))
         await turns()
-        here.learn(SealedReplica("one", "users", COPY.incarnation, generation=1))
+        here.learn(SealedReplica("one", "users", COPY.incarnation, revision=1))
         later = asyncio.create_task(read(here, node))
         await turns()
-        here.learn(evolve(COPY, generation=2))
+        here.learn(evolve(COPY, revision=2))
         await earlier
         await turns()
         assert not later.done(), "that confirmation was requested before it arrived"
-        here.learn(evolve(COPY, generation=2))
+        here.learn(evolve(COPY, revision=2))
         assert await later is not None
 
     asyncio.run(story())
@@ -115,8 +115,8 @@ def test_sealed_read_interrupted_by_a_start_is_retried_a_limited_number_of_times
         here.learn(COPY)
         while not node.read:  # noqa: ASYNC110 (stop between the read and its answer)
             await asyncio.sleep(0)
-        here.learn(evolve(not_yet, incarnation=COPY.incarnation, generation=2))
-        for answer in (not_yet, evolve(COPY, path="the retained copy", generation=3)):
+        here.learn(evolve(not_yet, incarnation=COPY.incarnation, revision=2))
+        for answer in (not_yet, evolve(COPY, path="the retained copy", revision=3)):
             await turns()
             here.learn(answer)
         assert await cut_off is not None

@@ -79,7 +79,7 @@ class Logged:
         with closing(Sandbox(self.replica)) as session:
 
             def run(step: reverts.Step, kind: Any, past: tuple[int, ...] = ()) -> tuple[Reply, Any]:
-                lock = self.replica.position if isinstance(step, reverts.Apply) else None
+                lock = self.replica.writer_state if isinstance(step, reverts.Apply) else None
                 statement = Statement("", lexer.REVERT, [step])
                 job = SandboxJob("", [Request([statement], seconds=60)], lock, session="open")
                 reply = session.run(job, [*map(self._open_state, past)])
@@ -97,7 +97,7 @@ class Logged:
                 _, pending = run(reverts.Compare(pending.next), reverts.Pending, around)
             reply, reverted = run(reverts.Apply(skip, dry_run), Reverted)
             assert not (dry_run and reply.changes)
-            for statements in session.batches(reply, self.replica.position):
+            for statements in session.batches(reply, self.replica.writer_state):
                 assert self.replica.apply(statements)
         self._log(reply)
         return reverted

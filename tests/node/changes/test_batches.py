@@ -18,8 +18,8 @@ START = log.Cursor("db", 1, 0, 0)
 def page(monkeypatch: pytest.MonkeyPatch, batches: list[tuple[int, int]], count: int) -> log.Page:
     """Read a log that has a batch for each (epoch, number), of a replica that has counted
     ``count``."""
-    origins = [{"effect": {"reload": ["t"]}}]
-    monkeypatch.setattr(commands, "batch", lambda command: LoggedBatch(*command, origins))
+    descriptions = [{"effect": {"reload": ["t"]}}]
+    monkeypatch.setattr(commands, "batch", lambda command: LoggedBatch(*command, descriptions))
     writes = [Write(index=n, time=0, command=bytes(one)) for n, one in enumerate(batches, 1)]
     found: dict[int, log._Logged] = {}
     log._add(found, writes, 1, START.number)

@@ -299,6 +299,6 @@ def test_session_with_a_row_limit_gets_no_temporary_virtual_table(db: Logged) ->
     """Its pending rows would be written during the next statement, and hide what that writes."""
     given = script_request("CREATE VIRTUAL TABLE temp.decoy USING fts5(body)")
     given.row_limit = 3
-    reply = db.sandbox.run(SandboxJob("", [given], db.replica.position, session="open"))
+    reply = db.sandbox.run(SandboxJob("", [given], db.replica.writer_state, session="open"))
     assert (error := reply.outcomes[0].error) is not None
     assert error.type == "forbidden"

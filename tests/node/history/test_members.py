@@ -113,7 +113,7 @@ def test_H3_contents_at_each_position_equal_those_of_plain_sqlite(
     indexes = {
         text: write.index
         for write in writes
-        for origin in commands.origins(write.command)
+        for origin in commands.descriptions(write.command)
         for text in origin["sql"]
     }
     for number, (sql, wanted) in enumerate(expected.items()):

@@ -93,7 +93,7 @@ def test_rehearsal_predicts_the_size_of_the_change_set(
     predicted = rehearsed(file, plan).changed_bytes
     with replica_with_sandbox(file) as (replica, sandbox):
         reply = sandbox.prepare(Request([plan.statement(2, DATABASE)], seconds=60))
-        batches = sandbox.batches(reply, replica.position)
+        batches = sandbox.batches(reply, replica.writer_state)
         stages = [decode(stage, Edits) for stage in sandbox.stages]
     size = sum(map(cost, [*stages, reply.changes.edits]))
     assert (predicted, len(batches) > 1) == (size, is_staged)
@@ -106,7 +106,7 @@ def test_status_finds_how_much_of_a_large_change_is_replicated(tmp_path: Path) -
     assert rehearsed(file, plan, runs=False).staged_bytes == 0
     with replica_with_sandbox(file) as (replica, sandbox):
         reply = sandbox.prepare(Request([plan.statement(2, DATABASE)], seconds=60))
-        *stages, _ = sandbox.batches(reply, replica.position)
+        *stages, _ = sandbox.batches(reply, replica.writer_state)
         for statements in stages:
             replica.apply(statements)
     found = rehearsed(file, plan, runs=False)

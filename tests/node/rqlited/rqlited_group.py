@@ -108,7 +108,7 @@ class Group:
             while True:
                 try:
                     # A new leader may not have applied its predecessor's batches yet.
-                    await self.runs[member].position("strong")
+                    await self.runs[member].writer_state("strong")
                     return await self.runs[member].insert(n)
                 except RqliteError as error:
                     if "leader not found" not in str(error):

@@ -88,7 +88,7 @@ class Client(RqliteHttp):
 
 class _Files(NamedTuple):
     paths: list[Path]
-    position: WriterState
+    writer_state: WriterState
 
 
 @define(eq=False)
@@ -135,19 +135,19 @@ class Run:
         password = credentials.password_of(self.files)
         return Client("127.0.0.1", self.spec.http_port, password)
 
-    async def position(self, level: Level = "weak") -> WriterState:
+    async def writer_state(self, level: Level = "weak") -> WriterState:
         async with self.client() as client:
-            ((fencing_token, batches, *_),) = await client.query(batch.POSITION, 5, level)
+            ((fencing_token, batches, *_),) = await client.query(batch.WRITER_STATE, 5, level)
         return WriterState(fencing_token, batches)
 
-    async def _sandbox(self, position: WriterState) -> Sandbox:
-        """Open a sandbox on this member's files, once they have reached ``position``."""
+    async def _sandbox(self, writer_state: WriterState) -> Sandbox:
+        """Open a sandbox on this member's files, once they have reached ``writer_state``."""
         paths = [self.files.database, self.files.wal, self.files.wal_index]
         with trio.fail_after(WITHIN):
             while True:
                 with suppress(OSError, FilesReplaced, ViewLost):  # A snapshot is being installed.
-                    if outer.state_of(*paths).batches >= position.batches:
-                        return Sandbox(_Files(paths, position))
+                    if outer.state_of(*paths).batches >= writer_state.batches:
+                        return Sandbox(_Files(paths, writer_state))
                 await trio.sleep(0.01)
 
     async def to_raft_port(
@@ -191,11 +191,11 @@ class Run:
 
     async def execute(self, *texts: str) -> None:
         """Run a tenant's statements, and commit the pages that they change."""
-        position = await self.position()
-        with closing(await self._sandbox(position)) as sandbox:
+        writer_state = await self.writer_state()
+        with closing(await self._sandbox(writer_state)) as sandbox:
             reply = sandbox.prepare(request(*texts))
             assert reply.outcomes[0].error is None, reply.outcomes[0].error
-            batches = sandbox.batches(reply, position)
+            batches = sandbox.batches(reply, writer_state)
         for statements in batches:
             await self.send(statements)
 
@@ -211,7 +211,7 @@ class Run:
 
     async def rows(self, level: Level = "strong") -> list[list[Any]]:
         """Return what :meth:`insert` has written, in that order."""
-        with closing(await self._sandbox(await self.position(level))) as sandbox:
+        with closing(await self._sandbox(await self.writer_state(level))) as sandbox:
             if not rows_of(sandbox.read("SELECT 1 FROM sqlite_schema WHERE name = 't'")):
                 return []
             return [*map(list, rows_of(sandbox.read("SELECT n FROM t ORDER BY rowid")))]

@@ -33,7 +33,7 @@ def equal_replicas(data: Path) -> Iterator[Pair]:
         closing(Replica(second.database)) as follower,
     ):
         reply = sandbox.write(request("CREATE TABLE t AS SELECT 1 AS n"))
-        for statements in sandbox.batches(reply, follower.position):
+        for statements in sandbox.batches(reply, follower.writer_state):
             assert follower.apply(statements)
         yield leader, follower
 

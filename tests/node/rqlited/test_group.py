@@ -189,7 +189,7 @@ async def test_follower_makes_a_strong_read_at_its_start_only_if_it_has_missed_a
 
         await g.insert(2)
         late = await g.launch(2).until_ready()
-        assert late.batches == (await g.runs[0].position()).batches
+        assert late.batches == (await g.runs[0].writer_state()).batches
 
 
 async def until_raft_runs(g: Group, member: int) -> None:

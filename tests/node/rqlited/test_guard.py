@@ -197,7 +197,7 @@ async def test_foreign_write_to_the_snapshot_does_not_reach_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
 ) -> None:
     if ablated:
-        monkeypatch.setattr(verification, "was_written_since_witness", lambda _: False)
+        monkeypatch.setattr(verification, "was_written_since_verified", lambda _: False)
     async with world(tmp_path) as w:
         run = await with_rows_in_its_wal(w)
         write = other_programs.sql("INSERT INTO keys VALUES ('key', 0, '', x'')")

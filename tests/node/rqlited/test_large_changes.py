@@ -31,7 +31,7 @@ MIB = 1 << 20
 
 async def stage(run: Run, number: int) -> None:
     edits = {page * PAGE: bytes(USABLE) for page in range(1, STAGE_BYTES // PAGE + 1)}
-    await run.send(batch.stage(await run.position(), number, encode(edits)))
+    await run.send(batch.stage(await run.writer_state(), number, encode(edits)))
 
 
 async def takes_full_snapshot(w: World, run: Run) -> bool:

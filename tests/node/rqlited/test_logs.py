@@ -152,7 +152,7 @@ async def test_batches_that_change_no_page_do_not_fill_the_disk(tmp_path: Path) 
         taken = snapshot_index(run.files)
         for _ in range(4):
             described = Batch([os.urandom(LONG).hex()])
-            await run.send(described.statements(await run.position()))
+            await run.send(described.statements(await run.writer_state()))
         assert run.files.wal_bytes < LONG
         await monitor.check()
         assert snapshot_index(run.files) > taken

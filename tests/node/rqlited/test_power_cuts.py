@@ -65,7 +65,7 @@ async def interrupt_snapshot(w: World, fault: Callable[[], None]) -> None:
 async def test_snapshot_survives_a_power_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
 ) -> None:
-    """Without the sync, the disk has lost what the node has taken for durable. The witness then
+    """Without the sync, the disk has lost what the node has taken for durable. The mark `verified` then
     still keeps the replica from serving."""
     if ablated:
         monkeypatch.setattr(verification, "sync_file", lambda _: None)

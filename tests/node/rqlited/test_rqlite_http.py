@@ -18,12 +18,12 @@ from tests.node.rqlited.rqlited_world import NODE_ID, world
 async def test_error_in_a_response_with_status_200_raises(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        before = await run.position()
+        before = await run.writer_state()
         other_version = {PAGE + USABLE: b"new!old!"}
         changes = ChangeSet(base=0, head=1, stages=0, edits=other_version, growth=0)
         with pytest.raises(RqliteError, match="another version of its page"):
             await run.send(Batch((), changes).statements(before))
-        assert await run.position() == before, "all or nothing"
+        assert await run.writer_state() == before, "all or nothing"
         async with run.client() as client:
             with pytest.raises(RqliteError, match="no such table"):
                 await client.query("SELECT * FROM missing", 5, "weak")

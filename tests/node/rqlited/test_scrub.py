@@ -54,7 +54,7 @@ class Machine:
             "CREATE TABLE u AS SELECT 'right' || ' value' AS v",
         )
         snapshot = shutil.copy(files.database, folder.with_suffix(".db"))
-        verification.store_witness(files, verification.sync(files))
+        verification.mark_verified(files, verification.sync(files))
         if damaged:
             path = {"snapshot": snapshot, "sealed": files.database}[damaged]
             path.write_bytes(path.read_bytes().replace(b"right value", b"wrong value"))

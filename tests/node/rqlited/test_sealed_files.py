@@ -45,7 +45,7 @@ def test_P34_sealed_file_is_described_as_it_was_when_rqlited_stopped(tmp_path: P
     stamp = FileStat.of(str(place.database))
     place.database.write_bytes(b"somebody else's")
     copy = resting.describe(COPY, place, SEAL)
-    assert (copy.open, copy.generation, copy.path) == (True, 3, str(place.database))
+    assert (copy.open, copy.revision, copy.path) == (True, 3, str(place.database))
     assert FileStat(*copy.stat) == stamp != FileStat.of(str(place.database))
 
 

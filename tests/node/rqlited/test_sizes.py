@@ -102,7 +102,7 @@ async def test_stages_do_not_count_towards_a_quota(tmp_path: Path) -> None:
         sizes = monitor(w, replicas(INCARNATION), [], app=MIB)
         edits = encode({page * PAGE: bytes(USABLE) for page in range(1, 129)})
         for number in range(4):
-            await run.send(batch.stage(await run.position(), number, edits))
+            await run.send(batch.stage(await run.writer_state(), number, edits))
         await sizes.check()
         assert (sizes.sizes, sizes.full) == ({INCARNATION: 0}, Full())
 

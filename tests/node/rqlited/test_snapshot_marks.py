@@ -1,4 +1,4 @@
-"""The witness and the marks of a snapshot outlast crashes and races. No rqlited runs here.
+"""The marks of a snapshot outlast crashes and races. No rqlited runs here.
 
 See ``specs/design/rqlite.md#damaged-replicas``.
 """
@@ -61,16 +61,16 @@ def before_each_change(call: Callable[[str], None]) -> Generator[None]:
 
 
 class Rotten:
-    """A replica whose snapshot has lost a page since the node stored its witness."""
+    """A replica whose snapshot has lost a page since the node verified it."""
 
     def __init__(self, path: Path, intact: bytes) -> None:
         self.files = ReplicaFiles("shop", "incarnation", path)
         self.files.temporary.mkdir(parents=True)
         self.snapshot = publish(self.files, INDEX, intact)
-        verification.store_witness(self.files, verification.sync(self.files))
+        verification.mark_verified(self.files, verification.sync(self.files))
         self.snapshot.write_bytes(intact.replace(b"intact", b"broken"))
         verification.mark(self.files)
-        assert verification.has_witness(self.files)
+        assert verification.is_verified(self.files)
         self.replacements = 0
         self._intact = intact
 
@@ -97,11 +97,11 @@ class Rotten:
 async def test_snapshot_is_replaced_again_after_a_crash_at_any_step_of_its_replacement(
     tmp_path: Path, intact: bytes
 ) -> None:
-    """The new file passes a verification long before it is durable, and the old witness would fit
-    it, because both have the same position. Only the new witness ends the replacement."""
+    """The new file passes a verification long before it is durable, and the old mark would fit
+    it, because both have the same position. Only the new mark ends the replacement."""
     changes = await Rotten(tmp_path / "whole", intact).repair()
-    witnessed_at = changes.index("replace witness.json.new")
-    assert changes.index("replace snapshot.sqlite") < witnessed_at
+    verified_at = changes.index("replace witness.json.new")
+    assert changes.index("replace snapshot.sqlite") < verified_at
 
     for step, change in enumerate(changes):
         replica = Rotten(tmp_path / str(step), intact)
@@ -109,7 +109,7 @@ async def test_snapshot_is_replaced_again_after_a_crash_at_any_step_of_its_repla
             await replica.repair(crash_at=step)
         replica.replacements = 0
         await replica.repair()
-        assert replica.replacements == (step <= witnessed_at), f"after a crash before {change}"
+        assert replica.replacements == (step <= verified_at), f"after a crash before {change}"
         assert replica.snapshot.read_bytes() == intact
         assert verification.is_trusted(replica.files)
 

@@ -159,8 +159,8 @@ def test_inputs_about_an_unknown_database_change_no_state() -> None:
     solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True)
     solo.step(ip.ProcessExited, **of, code=0, cause="stopped", detail="", wal_empty=True)
     solo.step(ip.Probed, **of, token=1, ok=True, applied=9, leader=True, voters=())
-    solo.step(ip.GateAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
-    solo.step(ip.SealedAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
+    solo.step(ip.GateAck, incarnation="aa-9-00", worker=1, revision=1, in_flight=0)
+    solo.step(ip.SealedAck, incarnation="aa-9-00", worker=1, revision=1, in_flight=0)
     solo.step(ip.Used, incarnation="aa-9-00", worker=1, count=1, in_flight=0)
     assert kept(solo.node.state) == before
 

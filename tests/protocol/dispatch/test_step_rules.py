@@ -144,22 +144,22 @@ def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None
 
 def test_P34_worker_counts_as_a_reader_until_it_acknowledges_the_newest_closing() -> None:
     """A start replaces the file, so it waits for all readers. A worker may have begun to read again
-    since an older acknowledgement, so each closing and reopening has a higher generation."""
+    since an older acknowledgement, so each closing and reopening has a higher revision."""
     readers = Readers()
     readers.admit(worker=1)
-    first_opening = readers.generation
+    first_opening = readers.revision
     assert readers.close() == (1,)
-    first_closing = readers.generation
+    first_closing = readers.revision
     readers.admit(worker=2)
-    second_opening = readers.generation
-    readers.acknowledge(worker=2, generation=second_opening, in_flight=0)
+    second_opening = readers.revision
+    readers.acknowledge(worker=2, revision=second_opening, in_flight=0)
     assert readers.close() == (1, 2)
-    newest_closing = readers.generation
+    newest_closing = readers.revision
 
     for older in (first_opening, first_closing, second_opening):
-        readers.acknowledge(worker=1, generation=older, in_flight=0)
-    readers.acknowledge(worker=1, generation=newest_closing, in_flight=1)
-    readers.acknowledge(worker=2, generation=newest_closing, in_flight=0)
+        readers.acknowledge(worker=1, revision=older, in_flight=0)
+    readers.acknowledge(worker=1, revision=newest_closing, in_flight=1)
+    readers.acknowledge(worker=2, revision=newest_closing, in_flight=0)
 
     assert first_opening < first_closing < second_opening < newest_closing
     assert readers.workers == {1}

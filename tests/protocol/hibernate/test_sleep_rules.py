@@ -421,13 +421,13 @@ def test_P34_worker_with_a_new_permit_counts_as_a_reader_whatever_it_acknowledge
     node = member_that_requested_confirmations()
     node.receive(ms.CurrentResponse(DATABASE, number=1, asleep=True), sender="p2")
     ended = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p2").action(fx.SealedCopy)
-    node.step(ip.SealedAck, WORKER, DATABASE, ended.generation, in_flight=0)
+    node.step(ip.SealedAck, WORKER, DATABASE, ended.revision, in_flight=0)
     node.step(ip.ReadSealed, WORKER, "myapp", "users")
     node.receive(ms.CurrentResponse(DATABASE, number=2, asleep=True), sender="p2")
     confirmed = node.receive(ms.CurrentResponse(DATABASE, number=2, asleep=True), sender="p3")
     permit = confirmed.action(fx.SealedCopy)
 
-    node.step(ip.SealedAck, WORKER, DATABASE, permit.generation, in_flight=0)
+    node.step(ip.SealedAck, WORKER, DATABASE, permit.revision, in_flight=0)
 
     assert node.replica.gate.readers.workers == {WORKER}
 

@@ -422,7 +422,7 @@ def test_P30_idle_probe_from_before_the_proposal_does_not_end_the_drain() -> Non
         SleepProposal(replica.incarnation, epoch),
     ):
         world.step("p2", ip.Received, sender="p1", message=message)
-    world.step("p2", ip.GateAck, **of, worker=1, generation=replica.gate.generation, in_flight=1)
+    world.step("p2", ip.GateAck, **of, worker=1, revision=replica.gate.revision, in_flight=1)
     poll = {
         "run": replica.process.run,
         "token": replica.process.probe[0],

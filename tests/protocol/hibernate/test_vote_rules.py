@@ -388,11 +388,11 @@ def test_P30_member_probes_for_its_vote_only_when_its_gate_is_drained() -> None:
     """The sleep would cut off a query that is in flight, or that passes a gate which the worker
     has not closed yet."""
     node = draining_member("p2")
-    generation = node.replica.gate.generation
+    revision = node.replica.gate.revision
 
-    earlier_gate = node.step(ip.GateAck, WORKER, DATABASE, generation - 1, in_flight=0)
-    query_in_flight = node.step(ip.GateAck, WORKER, DATABASE, generation, in_flight=1)
-    drained = node.step(ip.GateAck, WORKER, DATABASE, generation, in_flight=0)
+    earlier_gate = node.step(ip.GateAck, WORKER, DATABASE, revision - 1, in_flight=0)
+    query_in_flight = node.step(ip.GateAck, WORKER, DATABASE, revision, in_flight=1)
+    drained = node.step(ip.GateAck, WORKER, DATABASE, revision, in_flight=0)
 
     assert earlier_gate.is_empty
     assert query_in_flight.is_empty

@@ -6,9 +6,9 @@ is the follower p2, with worker 1, unless a test says otherwise. p1 leads, and c
 The timer ``idle`` probes rqlited, and the *idle check* runs when that probe returns. It makes the
 replica idle if no query is in flight, and none has come for ``TIMEOUT``, the hibernation timeout.
 
-Each change of a gate has a number, its *generation*. A closed gate is *drained* when every worker
-has acknowledged that generation with no query in flight. A ``SleepRequest`` asks for a sleep before
-the timeout. It comes from an operator, or from a full node that needs the slot (an *eviction*).
+Each change of a gate has a number, its *revision*. A closed gate is *drained* when every worker has
+acknowledged that revision with no query in flight. A ``SleepRequest`` asks for a sleep before the
+timeout. It comes from an operator, or from a full node that needs the slot (an *eviction*).
 """
 
 from __future__ import annotations
@@ -89,29 +89,27 @@ def test_new_worker_receives_no_gate_of_a_hibernating_database() -> None:
     assert {type(action) for action in effects.all_actions} == {fx.Keys, fx.TrustGateways}
 
 
-def test_P30_each_gate_change_has_a_new_generation_and_needs_its_own_acknowledgement() -> None:
+def test_P30_each_gate_change_has_a_new_revision_and_needs_its_own_acknowledgement() -> None:
     """The worker has acknowledged only the open gate, and may have admitted queries since. So the
     member does not yet probe rqlited for its vote."""
     node = idle_member("p2")
-    first_generation = node.replica.gate.generation
+    first_revision = node.replica.gate.revision
     node.receive(ms.PromiseRequest(DATABASE, SLEEP_EPOCH, "sleep", node.record.stamp), sender="p1")
 
     closed = node.receive(ms.SleepProposal(DATABASE, SLEEP_EPOCH), sender="p1")
     reopened = node.client_requests()
 
     assert not closed.actions(fx.Probe)
-    assert (
-        first_generation < closed.action(fx.Gate).generation < reopened.action(fx.Gate).generation
-    )
+    assert first_revision < closed.action(fx.Gate).revision < reopened.action(fx.Gate).revision
 
 
 @pytest.mark.parametrize("offset", [-1, 1], ids=["earlier", "later"])
-def test_P30_acknowledgement_of_another_generation_does_not_drain_the_gate(offset: int) -> None:
+def test_P30_acknowledgement_of_another_revision_does_not_drain_the_gate(offset: int) -> None:
     """It does not show that the worker has closed this gate, so no probe for the vote follows."""
     node = draining_member("p2")
-    generation = node.replica.gate.generation + offset
+    revision = node.replica.gate.revision + offset
 
-    effects = node.step(ip.GateAck, 1, DATABASE, generation, in_flight=0)
+    effects = node.step(ip.GateAck, 1, DATABASE, revision, in_flight=0)
 
     assert effects.is_empty
 
@@ -209,7 +207,7 @@ def test_reports_about_a_database_without_a_replica_are_ignored() -> None:
     node = serving_member("p2")
 
     assert node.step(ip.Used, 1, "dropped", count=1, in_flight=1).is_empty
-    assert node.step(ip.GateAck, 1, "dropped", generation=1, in_flight=1).is_empty
+    assert node.step(ip.GateAck, 1, "dropped", revision=1, in_flight=1).is_empty
 
 
 def test_queries_in_flight_are_forgotten_when_rqlited_exits() -> None:

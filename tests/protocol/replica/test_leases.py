@@ -118,7 +118,7 @@ def test_P80_former_leader_responds_only_when_its_workers_have_no_lease() -> Non
     world.acknowledges_gates = False
     world.log_leader("p1", "")
     assert not world.responses("p1", "p2", PreVoteRequest(world.incarnation, 1, "p1"))
-    gate = {"incarnation": world.incarnation, "generation": world.replica("p1").gate.generation}
+    gate = {"incarnation": world.incarnation, "revision": world.replica("p1").gate.revision}
     world.step("p1", ip.GateAck, worker=1, in_flight=0, **gate)
     assert world.responses("p1", "p2", PreVoteRequest(world.incarnation, 2, "p1"))
 

@@ -181,7 +181,7 @@ def test_query_in_flight_keeps_the_database_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_P30_sleep_vote_waits_until_every_worker_acknowledged_this_gate_generation() -> None:
+def test_P30_sleep_vote_waits_until_every_worker_acknowledged_this_gate_revision() -> None:
     solo = Solo(workers=(1, 2), hold={fx.Gate})
     solo.query()
     solo.held.clear()
@@ -192,7 +192,7 @@ def test_P30_sleep_vote_waits_until_every_worker_acknowledged_this_gate_generati
     assert solo.db.open is False
     assert solo.db.state == "idle", "not voted"
     stale = fx.Gate(
-        None, "myapp", "users", closed.incarnation, closed.generation - 1, False, closed.http
+        None, "myapp", "users", closed.incarnation, closed.revision - 1, False, closed.http
     )
     solo.ack(stale, worker=2)
     assert solo.db.state == "idle", "not voted"
@@ -211,7 +211,7 @@ def test_query_during_the_drain_vetoes_and_is_served_at_once() -> None:
     request = solo.query()
     assert solo.answers[request].problem is None
     reopened = solo.release(fx.Gate)
-    assert (reopened.open, reopened.generation) == (True, closed.generation + 1)
+    assert (reopened.open, reopened.revision) == (True, closed.revision + 1)
     promise = solo.node.state.replicas[solo.db.incarnation].epochs.promise
     assert (promise.epoch, promise.holder) == (2, ""), (
         "P3: the vetoed epoch is spent, nobody may write in it"

@@ -492,9 +492,9 @@ def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
     node = sealed_member_with_readers(WORKER, SECOND_WORKER)
 
     at_the_wake = node.client_requests()
-    generation = at_the_wake.actions(fx.SealedCopy)[1].generation
+    revision = at_the_wake.actions(fx.SealedCopy)[1].revision
     after_the_first = node.step(ip.WorkerLeft, WORKER)
-    after_the_second = node.step(ip.SealedAck, SECOND_WORKER, DATABASE, generation, in_flight=0)
+    after_the_second = node.step(ip.SealedAck, SECOND_WORKER, DATABASE, revision, in_flight=0)
 
     assert permits(at_the_wake) == [(WORKER, False), (SECOND_WORKER, False)]
     assert not at_the_wake.actions(fx.Start)
@@ -503,19 +503,19 @@ def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
 
 
 @pytest.mark.parametrize(
-    ("incarnation", "generations_behind", "in_flight"),
+    ("incarnation", "revisions_behind", "in_flight"),
     [(DATABASE, 0, 1), (DATABASE, 1, 0), ("s2-99-00", 0, 0)],
-    ids=["a read still runs", "earlier generation", "another database"],
+    ids=["a read still runs", "earlier revision", "another database"],
 )
 def test_P34_start_ignores_an_acknowledgement_that_does_not_end_the_reads(
-    incarnation: str, generations_behind: int, in_flight: int
+    incarnation: str, revisions_behind: int, in_flight: int
 ) -> None:
     """The worker may still read the file that rqlited would replace."""
     node = sealed_member_with_readers(WORKER)
     revoked = node.client_requests().action(fx.SealedCopy)
-    generation = revoked.generation - generations_behind
+    revision = revoked.revision - revisions_behind
 
-    assert node.step(ip.SealedAck, WORKER, incarnation, generation, in_flight).is_empty
+    assert node.step(ip.SealedAck, WORKER, incarnation, revision, in_flight).is_empty
 
 
 def test_P35_confirmation_serves_only_the_readers_that_arrived_before_it_was_requested() -> None:

@@ -177,7 +177,7 @@ def test_P34_member_reads_its_own_sealed_replica_and_a_non_member_routes(rf: int
         copy = world.read(peer)
         assert copy.open == (peer in members)
         assert {hop.peer for hop in copy.hops} == (set() if copy.open else members)
-        assert copy.open or (copy.incarnation, copy.generation) == ("", 0), (
+        assert copy.open or (copy.incarnation, copy.revision) == ("", 0), (
             "the route closes no sealed replica"
         )
     world.run(10 * SECOND)

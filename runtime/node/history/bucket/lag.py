@@ -4,8 +4,7 @@ The lag is the age of the oldest write, in a local Raft log or history, that the
 to have. It is read from those files, and compared with the engine's durable receipts, so a restart
 does not reset it. What this process has sent since can only lower it.
 
-A *history* is a database's archived Raft log, and a *position* is a point in that log. A *receipt*
-records up to which position the bucket has it.
+A *receipt* records up to which position the bucket has a database's history.
 """
 
 from __future__ import annotations

@@ -5,12 +5,10 @@ Everything here blocks, and knows nothing of a node. An object is deleted only a
 replace it are stored. So a reader that takes the journal first, and then the segments and the
 catalog, misses nothing, even while the cluster goes on (H8).
 
-A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
-is a Raft index in one of the database's successive Raft groups, its *generations*. The *journal* is
-the bucket's objects with the newest writes, which may not be in its segments yet. The *catalog* has
-the databases' names and settings, the API keys and the limits. A node's *rollback counter* rises
-with each of its journal objects, so a higher value in the bucket than on its disk shows that the
-disk was restored from an older copy.
+The *journal* is the bucket's objects with the newest writes, which may not be in its segments yet.
+The *catalog* has the databases' names and settings, the API keys and the limits. A node's *rollback
+counter* rises with each of its journal objects, so a higher value in the bucket than on its disk
+shows that the disk was restored from an older copy.
 """
 
 from __future__ import annotations

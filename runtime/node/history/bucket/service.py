@@ -4,12 +4,9 @@ erasure and restore tests.
 Nothing here is on the path of a write. What fails is repeated, and shown by ``torpor status`` and
 the metrics meanwhile. Methods that others call raise ``HistoryError`` and OSError.
 
-A database's *history* is its archived Raft log, in immutable files called *segments*. A *position*
-is a point in that log. A *checkpoint* is a segment with the database's pages at one position. The
-*journal* is the bucket's objects with the newest writes, which may not be in its segments yet. The
-*catalog* has the databases' names and settings, the API keys and the limits. To *evict* a database
-is to delete its local files once the bucket has them. A database's *coordinator* is its live member
-with the lowest peer id.
+The *journal* is the bucket's objects with the newest writes, which may not be in its segments yet.
+The *catalog* has the databases' names and settings, the API keys and the limits. To *evict* a
+database is to delete its local files once the bucket has them.
 """
 
 from __future__ import annotations

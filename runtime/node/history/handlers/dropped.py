@@ -7,9 +7,7 @@ nodes are the list of what can be undropped.
 Every acknowledged write is in the logs of a majority. So an undrop takes the newest log among a
 majority of the members, as an election does (Raft, section 5.4.1).
 
-A *history* is a database's archived Raft log, and a *generation* is one of its successive Raft
-groups. A drop takes effect after a majority of the members has *prepared* it, which means agreed to
-it.
+A drop takes effect after a majority of the members has *prepared* it, which means agreed to it.
 
 See ``specs/design/history.md#forks-imports-and-drops``.
 """

@@ -7,10 +7,8 @@ that is not in history changes nothing.
 
 This is also where forks expire, because the engine has no wall clock.
 
-A database's *history* is its archived Raft log. A *position*, such as ``3.1042``, is the number of
-one of its successive Raft groups (a *generation*), and a Raft index in it. A *bookmark* is a name
-for a position. A *fork* is a new database that starts with the contents of another at some
-position.
+A *bookmark* is a name for a position. A *fork* is a new database that starts with the contents of
+another at some position.
 """
 
 from __future__ import annotations

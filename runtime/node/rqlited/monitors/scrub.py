@@ -91,10 +91,10 @@ class ScrubMonitor:
                 continue
             files = self._directories.replica(replica.internal, replica.record.incarnation)
             try:
-                has_witness, since = await threads.run(_inspect, files, abandon_on_cancel=True)
+                is_verified, since = await threads.run(_inspect, files, abandon_on_cancel=True)
             except OSError:
                 continue  # A replica has no files before its first start.
-            if not has_witness and files.incarnation not in self._failed:
+            if not is_verified and files.incarnation not in self._failed:
                 await self._compare(files)
             if since is not None:
                 waiting_since[files] = since
@@ -165,7 +165,7 @@ def _inspect(files: ReplicaFiles) -> tuple[bool, float | None]:
     # The kernel dates files by the wall clock. If that was once years ahead, the scrub must not
     # wait for those years.
     is_due = abs(clock.wall() - last) >= PERIOD_S or _next_page(files) > 1
-    return files.witness.exists(), last if is_due else None
+    return files.verified.exists(), last if is_due else None
 
 
 def _verify(files: ReplicaFiles, first: int) -> int | None:

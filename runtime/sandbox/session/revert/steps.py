@@ -1,10 +1,8 @@
 """Runs the steps of one revert (:mod:`runtime.common.sql.reverts`) on a sandbox's connection.
 
 A *revert* undoes one earlier request, and keeps all later ones. A request's *effect* is the log's
-record of the rows that it has changed. Requests that were committed together form a *batch*, whose
-place in the database's history is its *position*. History has only the states between batches. A
-row has a *conflict* if it cannot be put back, for example because a later request has changed
-it."""
+record of the rows that it has changed. History has only the states between batches. A row has a
+*conflict* if it cannot be put back, for example because a later request has changed it."""
 
 from __future__ import annotations
 

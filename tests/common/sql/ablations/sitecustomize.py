@@ -37,7 +37,7 @@ def in_worker() -> None:
     async def faulty_execute(self, permit, body, deadline):
         name = self.gate.name
         if "without-fence" in name:
-            epoch, batches, *_ = await self.position(permit, "strong", deadline)
+            epoch, batches, *_ = await self.writer_state(permit, "strong", deadline)
             body = without_fence(body, epoch, batches)
         fault = next(
             (marker for marker in (b"lose the answer", b"delay the batch") if marker in body), None
@@ -129,20 +129,20 @@ def in_sandbox() -> None:
     from runtime.sandbox.session.connection import Connection
     from runtime.sandbox.session.runner import Runner
 
-    position = Runner._position
+    move_to_newest = Runner._move_to_newest
 
-    def any_position(self, run):
+    def from_any_state(self, run):
         self._connection.forgets = "without-serial" in run.source
         if "without-position" in run.source and run.lock is not None:
             self._connection.refresh()
             self._connection.file.writable = True
-        position(self, run)
+        move_to_newest(self, run)
 
     def maybe_stored(self, key):
         return None if self.forgets else stored(self, key)
 
     stored, Connection.stored = Connection.stored, maybe_stored
-    Runner._position = any_position
+    Runner._move_to_newest = from_any_state
 
 
 if "runtime.gateway.worker" in sys.orig_argv:
