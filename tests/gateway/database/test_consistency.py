@@ -17,10 +17,11 @@ from runtime.common.requests.calls import Call, Caller
 from runtime.common.requests.problems import Retry
 from runtime.common.sql import batch
 from runtime.common.sql.messages import Reply, Request, SandboxJob
+from runtime.gateway.database import leases
 from runtime.gateway.database import replica as replica_module
 from runtime.gateway.database.gates import Gates
 from runtime.gateway.database.replica import Replica
-from runtime.gateway.database.upstream.connection import Response
+from runtime.gateway.database.upstream.connection import Broken, Response
 from tests.common.pages.member import STRONG_READ, Member, member
 from tests.common.pages.replica import Sandbox, request, rows_of
 from tests.gateway.database.test_write_lock import in_asyncio
@@ -44,8 +45,9 @@ class Worker:
         gate = Gate("s1-1-aa", "shop", "users", 1, True, "rqlited", file, baseline=baseline)
         gates = Gates(1, 1e6, lambda _frame: None, time.monotonic)
         gates.update(gate)
-        gates.leases.grant(LeaseGranted(1 << 62, (gate.incarnation,)))
-        self._permit = gates.enter("shop", "users")
+        self.leases = gates.leases
+        self.leases.grant(LeaseGranted(1 << 62, (gate.incarnation,)))
+        self.permit = gates.enter("shop", "users")
         self.replica = Replica(gate, gates, self, lambda _, why: self.reports.append(why), self)
 
     async def rows(self, consistency: str, *, stand_in: bool = False) -> list[int] | None:
@@ -54,7 +56,7 @@ class Worker:
         call = Call(Caller("shop"), "", "query", b"", 1e6, deadline, stand_in=stand_in)
         try:
             outcome = await self.replica.read(
-                call, self._permit, request("SELECT n FROM t"), consistency
+                call, self.permit, request("SELECT n FROM t"), consistency
             )
         except Retry:
             return None
@@ -85,7 +87,8 @@ class Worker:
 
 
 @pytest.fixture(autouse=True)
-def no_time_to_catch_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leases, "WAIT_S", 0)
     monkeypatch.setattr(replica_module, "CATCH_UP_S", 0)
 
 
@@ -110,7 +113,7 @@ async def test_replica_that_has_failed_to_apply_a_write_is_reported_and_not_read
     for _ in range(later_writes):
         member.insert(2)
     assert await worker.rows("strong", stand_in=stand_in) is None
-    assert worker.reports
+    assert worker.reports == [""], "a report without damage restarts rqlited, which replays its log"
 
 
 @in_asyncio
@@ -125,13 +128,26 @@ async def test_replica_whose_log_cannot_be_read_is_not_read(member: Member) -> N
     assert worker.reports
 
 
+def disconnect() -> None:
+    raise Broken("rqlited has closed the connection")
+
+
+@pytest.mark.parametrize("sign", ["forwarded barrier", "failed barrier", "new gate", "no lease"])
 @in_asyncio
-async def test_deposed_leader_serves_no_read_once_a_barrier_was_forwarded(member: Member) -> None:
+async def test_deposed_leader_serves_no_default_read_after_any_sign_of_a_change(
+    member: Member, sign: str
+) -> None:
     """The new leader may have writes that this file lacks."""
     worker = Worker(member)
     assert await worker.rows("weak") == []
     worker.leads = False
-    assert await worker.rows("strong") is None
+    if sign == "new gate":
+        worker.replica.reopened(worker.replica.gate)
+    elif sign == "no lease":
+        worker.leases.end(worker.permit.incarnation)
+    else:
+        worker.on_barrier = disconnect if sign == "failed barrier" else member.apply
+        assert await worker.rows("strong") is None
     assert await worker.rows("weak") is None
 
 
@@ -183,6 +199,17 @@ async def test_follower_is_read_only_after_it_has_caught_up(
     assert not worker.reports
     worker.on_barrier = member.apply
     assert await worker.rows(consistency, stand_in=True) == [1]
+
+
+@in_asyncio
+async def test_writer_gets_the_row_of_its_batch_only_once_the_file_has_it(member: Member) -> None:
+    """From an earlier row, the writer could not tell whether its batch has committed."""
+    worker = Worker(member)
+    worker.leads = False
+    member.receive(1)
+    position = member.leader.position
+    row = await worker.replica.reached(worker.permit, position, time.monotonic() + 1e6)
+    assert row.batches == position.batches
 
 
 @in_asyncio

@@ -6,6 +6,7 @@ See ``specs/design/rqlite.md#damaged-replicas``.
 from __future__ import annotations
 
 import errno
+import json
 import os
 import shutil
 from collections.abc import AsyncIterator, Callable
@@ -210,7 +211,7 @@ async def test_snapshot_that_lacks_a_write_gets_no_witness(
             member.miss(2)
         member.take_snapshot()
         if fault == "failed checkpoint":
-            Path(f"{member.snapshot}-wal").write_bytes(b"frames")
+            member.snapshot.with_suffix(".db-wal").write_bytes(b"frames")
 
     run.http.take_snapshot = take_snapshot
     assert not (await run.snapshot(1e6)).ok
@@ -230,6 +231,40 @@ async def test_P36_failed_snapshot_makes_the_next_one_full(member: Member, run: 
     run.http.take_snapshot = fail_after_checkpoint
     assert not (await run.snapshot(1e6)).ok
     assert member.snapshot.with_name(snapshot_files.FULL_NEEDED).exists()
+
+
+async def test_member_that_is_only_behind_its_log_is_not_killed(member: Member, run: Run) -> None:
+    member.receive(2)
+    assert (await run.snapshot(1e6)).ok
+    assert not run.killed
+
+
+async def test_snapshot_that_another_program_has_written_is_not_continued(
+    member: Member, run: Run
+) -> None:
+    """An incremental snapshot would keep that write."""
+    member.snapshot.write_bytes(member.snapshot.read_bytes())
+    os.utime(member.files.witness, ns=(0, 0))  # Two writes can get the same modification time.
+    run.http.take_snapshot = lambda: None
+    await run.snapshot(1e6)
+    assert member.snapshot.with_name(snapshot_files.FULL_NEEDED).exists()
+
+
+async def test_snapshot_is_not_trusted_if_another_program_has_checkpointed_meanwhile(
+    member: Member, run: Run
+) -> None:
+    """Those pages are neither in this snapshot, nor in the WAL from which the next one is made."""
+
+    def take_snapshot() -> None:
+        member.take_snapshot()
+        member.insert(2)
+        member.file.checkpoint()
+
+    run.http.take_snapshot = take_snapshot
+    assert not (await run.snapshot(1e6)).ok
+    assert run.killed
+    await run.sync_snapshot()  # The node does this when rqlited has exited.
+    assert verification.may_be_torn(member.files)
 
 
 def receive_snapshot(member: Member) -> None:
@@ -266,6 +301,13 @@ async def test_received_snapshot_that_cannot_be_synced_is_durably_marked_as_torn
 # Repairs before a start.
 
 
+def assert_usable(member: Member) -> None:
+    """Raft sends a follower as many bytes of the snapshot as its metadata says."""
+    meta = json.loads((member.snapshot.with_suffix("") / snapshot_files.META).read_bytes())
+    assert meta["Size"] == member.snapshot.stat().st_size
+    assert verification.is_trusted(member.files)
+
+
 async def test_interrupted_checkpoint_of_a_snapshot_is_completed_after_its_rename_is_durable(
     member: Member, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -279,16 +321,35 @@ async def test_interrupted_checkpoint_of_a_snapshot_is_completed_after_its_renam
     previous.write_bytes(pages)
     previous.with_suffix("").mkdir()
     (previous.with_suffix("") / snapshot_files.META).write_text("{}")
-    Path(f"{member.snapshot}-wal").write_bytes(frames)
+    member.snapshot.with_suffix(".db-wal").write_bytes(frames)
 
     def checkpoint(path: Path, real: Callable[[Path], None] = outer.checkpoint) -> None:
         assert disk.has_name(path)
+        if failures:
+            raise failures.pop()
         real(path)
 
+    # SQLite makes its own system calls. A full disk must not make the snapshot count as damaged.
+    failures = [OSError(errno.ENOSPC, "No space left on device")]
     monkeypatch.setattr(outer, "checkpoint", checkpoint)
+    with pytest.raises(OSError, match="No space"):
+        await verification.repair(member.files, None, None)
     await verification.repair(member.files, None, None)
     assert log_check.row_of(member.snapshot) == log_check.row_of(*member.file.paths)
-    assert verification.is_trusted(member.files)
+    assert_usable(member)
+
+
+async def test_replacement_of_a_torn_snapshot_deletes_its_wal(member: Member) -> None:
+    """rqlited would apply those frames to the copy from history."""
+    intact = member.snapshot.read_bytes()
+    member.snapshot.with_suffix(".db-wal").write_bytes(b"frames")
+    member.files.unsynced.touch()
+
+    async def from_history(_index: int, path: Path) -> None:
+        path.write_bytes(intact)  # noqa: ASYNC240 (nothing else runs)
+
+    await verification.repair(member.files, from_history, None)
+    assert_usable(member)
 
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.EMFILE])
@@ -310,8 +371,9 @@ async def test_unreadable_snapshot_is_replaced_only_if_the_disk_has_failed_and_h
     if number == errno.EIO and history_is_intact:
         await verification.repair(member.files, from_history, fail_to_read)
         assert disk.has(member.snapshot)
-        assert verification.is_trusted(member.files)
+        assert_usable(member)
     else:
-        with pytest.raises(OSError, match="the read has failed"):
+        with pytest.raises(OSError, match="the read has failed") as raised:
             await verification.repair(member.files, from_history, fail_to_read)
+        assert raised.value.errno == number
         assert member.snapshot.stat().st_ino == inode
