@@ -156,7 +156,9 @@ class _Mutator(ast.NodeTransformer):
             node.func = ast.IfExp(switch, ast.Name(other, ast.Load()), node.func)
         is_narrow = name == "suppress" and text != "suppress(Exception)"
         if is_narrow and (switch := self._switch(node, f"catches all: {text}", "is_on")):
-            node.args.append(ast.IfExp(switch, ast.Name("Exception", ast.Load()), node.args[0]))
+            wider = ast.Tuple([ast.Name("Exception", ast.Load())], ast.Load())
+            added = ast.IfExp(switch, wider, ast.Tuple([], ast.Load()))
+            node.args.append(ast.Starred(added, ast.Load()))
         return node
 
     def visit_ExceptHandler(self, node: ast.ExceptHandler) -> ast.AST:
