@@ -1,7 +1,8 @@
-"""The readers of rqlited's files take no lock. Here the files change before each read in turn."""
+"""The readers of rqlited's files take no lock. Here each of their reads meets a fault in turn."""
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 from collections.abc import Callable, Generator
@@ -16,8 +17,16 @@ import pytest
 
 from runtime.common.pages import boltdb, outer, wal_view
 from runtime.common.pages.layout import STORED
-from runtime.common.pages.log_check import LogCheck, Unknown, row_of, snapshot_anchor
+from runtime.common.pages.log_check import (
+    LogCheck,
+    Unknown,
+    row_of,
+    snapshot_anchor,
+    verify_snapshot,
+)
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost
+from runtime.node.rqlited import raft_log
+from runtime.node.rqlited.contents import digest, digest_of_file
 from tests.common.pages.member import Member, member
 from tests.common.pages.replica import replica_with_sandbox, request, stored
 
@@ -116,6 +125,53 @@ def test_reader_of_deleted_files_does_not_refresh(member: Member, deleted: int) 
         member.file.paths[deleted].unlink()
         with pytest.raises(FilesReplaced):
             file.refresh()
+
+
+def test_reader_that_has_found_a_missed_write_does_not_go_on_with_its_old_state(
+    member: Member,
+) -> None:
+    """A second refresh finds no new commit, and the old pages still have valid checksums."""
+    with outer.opened(*member.file.paths) as file:
+        file.padded(2)
+        member.miss(1)
+        member.insert(2)
+        for _ in range(2):
+            with pytest.raises(outer.Damaged):
+                file.refresh()
+        with pytest.raises(ViewLost):
+            file.padded(2)
+
+
+READERS: dict[str, Callable[[Member], object]] = {
+    "pages": lambda member: contents(*member.file.paths),
+    "digest": lambda member: digest(member.files),
+    "digest of a snapshot": lambda member: digest_of_file(member.snapshot),
+    "comparison": lambda member: LogCheck(member.files).compare(),
+    "verification": lambda member: verify_snapshot(member.files),
+    "blank log": lambda member: raft_log.is_blank(member.files),
+}
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_failed_read_is_neither_ignored_nor_taken_for_damage(member: Member, reader: str) -> None:
+    """The first would skip a check. The second would give up a replica that may be intact."""
+
+    def fail() -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    check = LogCheck(member.files)
+    check.compare()
+    check.store()
+    member.insert(1)
+    member.take_snapshot()
+    member.insert(2)
+    for number in count():
+        with before_read(number, fail) as reached, suppress(OSError, Unknown):
+            READERS[reader](member)
+            assert not reached, number
+            break
+        assert reached
+    assert number > 0
 
 
 def test_raft_entries_are_intact_although_their_pages_are_reused(tmp_path: Path) -> None:

@@ -39,6 +39,7 @@ class Worker:
     def __init__(self, member: Member, baseline: int = 0) -> None:
         self.member = member
         self.leads = True
+        self.has_quorum = True
         self.on_barrier: Callable[[], object] = member.apply
         self.reports: list[str] = []
         file = str(member.files.database)
@@ -70,6 +71,8 @@ class Worker:
             return Response(200, orjson.dumps({"store": {"fsm_index": self.member.applied}}))
         if "freshness" in target and not self.leads:
             return Response(503, b"stale read")
+        if not self.has_quorum:
+            return Response(503, b"leadership lost while committing log")
         head = b"" if self.leads else FORWARDED
         position = self.member.leader.db.execute(batch.POSITION).get
         if "level=strong" in target:
@@ -100,14 +103,14 @@ async def test_new_leader_applies_its_log_before_it_reads(member: Member, consis
     assert await Worker(member).rows(consistency) == [1]
 
 
-@pytest.mark.parametrize("stand_in", [False, True])
-@pytest.mark.parametrize("later_writes", [0, 1])
+@pytest.mark.parametrize(("stand_in", "later_writes"), [(False, 0), (False, 1), (True, 1)])
 @in_asyncio
 async def test_replica_that_has_failed_to_apply_a_write_is_reported_and_not_read(
     member: Member, stand_in: bool, later_writes: int
 ) -> None:
     """rqlited counts the entry as applied, and its barrier succeeds."""
     worker = Worker(member)
+    worker.leads = not stand_in
     assert await worker.rows("strong", stand_in=stand_in) == []
     member.miss(1)
     for _ in range(later_writes):
@@ -132,7 +135,7 @@ def disconnect() -> None:
     raise Broken("rqlited has closed the connection")
 
 
-@pytest.mark.parametrize("sign", ["forwarded barrier", "failed barrier", "new gate", "no lease"])
+@pytest.mark.parametrize("sign", ["forwarded", "disconnected", "rejected", "new gate", "no lease"])
 @in_asyncio
 async def test_deposed_leader_serves_no_default_read_after_any_sign_of_a_change(
     member: Member, sign: str
@@ -146,7 +149,8 @@ async def test_deposed_leader_serves_no_default_read_after_any_sign_of_a_change(
     elif sign == "no lease":
         worker.leases.end(worker.permit.incarnation)
     else:
-        worker.on_barrier = disconnect if sign == "failed barrier" else member.apply
+        worker.has_quorum = sign != "rejected"
+        worker.on_barrier = disconnect if sign == "disconnected" else member.apply
         assert await worker.rows("strong") is None
     assert await worker.rows("weak") is None
 

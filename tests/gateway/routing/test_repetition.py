@@ -39,6 +39,7 @@ class Members(Forwarding):
     def __init__(self) -> None:
         super().__init__(None, time.monotonic)
         self.runs = 0
+        self.needs_detour = False
         self.fault = ""
         self.ends: list[IncomingLink] = []
 
@@ -53,7 +54,9 @@ class Members(Forwarding):
         for end in self.ends:
             end.transport.abort()
 
-    async def write(self, _call: Call, *_: object) -> Outcome:
+    async def write(self, received: Call, *_: object) -> Outcome:
+        if self.needs_detour and not (received.relay or received.stand_in):
+            raise ApiError("not-leading", "the leader is unreachable")
         self.runs += 1
         fault = self.fault
         self.fault = ""
@@ -76,21 +79,32 @@ class Members(Forwarding):
     [
         ("remote", "broken link"),
         ("remote", "unknown outcome"),
+        ("relayed", "unknown outcome"),
         ("local", "unknown outcome"),
+        ("successor", "unknown outcome"),
         ("sibling", "unknown outcome"),
     ],
 )
 def test_write_in_doubt_is_repeated_only_with_a_key(
-    tmp_path: Path, leader: str, fault: str, knows_leader: bool, key: str
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    leader: str,
+    fault: str,
+    knows_leader: bool,
+    key: str,
 ) -> None:
     """Another member would take the write a second time. Only a key makes that harmless."""
+
+    monkeypatch.setattr("runtime.gateway.routing.router.DETOUR_AFTER_S", -1)
+    is_remote = leader in ("remote", "relayed")
 
     async def story() -> None:
         nothing: Any = None
         members = Members()
         gates = Gates(1, 1e6, lambda _frame: None, time.monotonic)
         siblings = Siblings(members.write)
-        if leader != "remote":
+        members.needs_detour = leader == "relayed"
+        if not is_remote:
             file = str(tmp_path / "rqlite" / "db.sqlite")
             gates.update(Gate("s1-1-aa", "shop", "users", 1, True, "rqlited", file))
         services = Services(gates, SimpleNamespace(limits=LIMITS), Storage(), nothing, 3600)
@@ -100,7 +114,9 @@ def test_write_in_doubt_is_repeated_only_with_a_key(
             config, services, members, nothing, routes, members, siblings, lambda _: None
         )
         sibling = Siblings(members.write)
-        if leader == "sibling":
+        if leader == "successor":
+            router.leave()
+        if leader in ("sibling", "successor"):
             assert sibling.claim(router.local(gates.enter("shop", "users")).claim)
 
         async def write() -> object:
@@ -119,7 +135,7 @@ def test_write_in_doubt_is_repeated_only_with_a_key(
         await siblings.end()
         await sibling.end()
         # A member that reports an unknown outcome has already made its own attempts.
-        is_repeated = key and (leader, fault) != ("remote", "unknown outcome")
+        is_repeated = key and (fault == "broken link" or not is_remote)
         assert (outcome, members.runs) == ((Outcome(), 2) if is_repeated else ("in doubt", 1))
 
     play(story())
