@@ -15,7 +15,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from runtime.common.pages import boltdb, outer, wal_view
+from runtime.common.pages import boltdb, outer, snapshot_files, wal_view
 from runtime.common.pages.layout import STORED
 from runtime.common.pages.log_check import (
     LogCheck,
@@ -148,6 +148,7 @@ READERS: dict[str, Callable[[Member], object]] = {
     "digest of a snapshot": lambda member: digest_of_file(member.snapshot),
     "comparison": lambda member: LogCheck(member.files).compare(),
     "verification": lambda member: verify_snapshot(member.files),
+    "metadata": lambda member: snapshot_files.repair(member.files),
     "blank log": lambda member: raft_log.is_blank(member.files),
 }
 

@@ -339,6 +339,16 @@ async def test_interrupted_checkpoint_of_a_snapshot_is_completed_after_its_renam
     assert_usable(member)
 
 
+def test_first_snapshot_without_metadata_is_durably_set_aside(member: Member, disk: Disk) -> None:
+    """If it came back after a power cut, beside a later one, rqlited could not start."""
+    folder = member.snapshot.parent
+    (member.snapshot.with_suffix("") / snapshot_files.META).write_bytes(b"")
+    synced: list[list[Path]] = []
+    disk.before_sync = lambda path: path == folder and synced.append([*path.iterdir()])
+    assert snapshot_files.repair(member.files)
+    assert synced == [[]]
+
+
 async def test_replacement_of_a_torn_snapshot_deletes_its_wal(member: Member) -> None:
     """rqlited would apply those frames to the copy from history."""
     intact = member.snapshot.read_bytes()
