@@ -34,15 +34,16 @@ __all__ = ["member"]
 
 
 @contextmanager
-def before_read(number: int, change: Callable[[], object]) -> Generator[list[int]]:
-    """Call ``change`` before the read with this number, counting from 0. The list that this yields
-    stays empty if there were fewer reads."""
+def before_read(number: int, *changes: Callable[[], object]) -> Generator[list[int]]:
+    """Call the first of ``changes`` before the read with this number, counting from 0, and each
+    further one a read later. The list that this yields stays empty if there were fewer reads."""
+    due = dict(enumerate(changes, number))
     numbers = count()
     reached: list[int] = []
 
     def counted(read: Callable[..., bytes]) -> Callable[..., bytes]:
         def counted_read(*arguments: Any) -> bytes:
-            if next(numbers) == number:
+            if change := due.get(next(numbers)):
                 reached.append(number)
                 change()
             return read(*arguments)
@@ -175,24 +176,28 @@ def test_failed_read_is_neither_ignored_nor_taken_for_damage(member: Member, rea
     assert number > 0
 
 
-def test_raft_entries_are_intact_although_their_pages_are_reused(tmp_path: Path) -> None:
-    """The pages of the log have no checksums, and history would archive a mixed entry for good."""
-    commands = {index: bytes([index]) * 5000 for index in range(2, 6)}
+@pytest.mark.parametrize(
+    "reused", [{2: b"two", 3: b"other"}, {2: b"two"}], ids=["other bytes", "fewer entries"]
+)
+def test_raft_entries_are_intact_although_one_read_meets_a_reused_page(
+    tmp_path: Path, reused: dict[int, bytes]
+) -> None:
+    """The pages of the log have no checksums, and history would archive a wrong entry for good."""
+    commands = {2: b"two", 3: b"three"}
+    path = tmp_path / "raft.db"
 
-    def write_log(first: int) -> None:
+    def write_log(contents: dict[int, bytes]) -> None:
         entries = {
             index: msgspec.msgpack.encode({"Term": 1, "Index": index, "Type": 0, "Data": command})
-            for index, command in commands.items()
-            if index >= first
+            for index, command in contents.items()
         }
         path.write_bytes(boltdb.file_with(entries))
 
-    path = tmp_path / "raft.db"
     for number in count():
-        write_log(2)
-        with before_read(number, lambda: write_log(3)) as reached:
-            read = {entry.index: entry.command() for entry in boltdb.between(path, 3, 5)}
-        assert read == {index: commands[index] for index in (3, 4, 5)}, number
+        write_log(commands)
+        with before_read(number, lambda: write_log(reused), lambda: write_log(commands)) as reached:
+            read = {entry.index: entry.command() for entry in boltdb.between(path, 2, 3)}
+        assert read == commands, number
         if not reached:
             break
     assert number > 5

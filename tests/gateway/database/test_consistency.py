@@ -24,7 +24,7 @@ from runtime.gateway.database.replica import Replica
 from runtime.gateway.database.upstream.connection import Broken, Response
 from tests.common.pages.member import STRONG_READ, Member, member
 from tests.common.pages.replica import Sandbox, request, rows_of
-from tests.gateway.database.test_write_lock import in_asyncio
+from tests.gateway.in_asyncio import in_asyncio
 
 __all__ = ["member"]
 

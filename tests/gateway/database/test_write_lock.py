@@ -11,7 +11,6 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
-from functools import wraps
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +42,7 @@ from tests.common.pages.replica import (
     stored,
 )
 from tests.gateway.database.permits import in_flight
+from tests.gateway.in_asyncio import in_asyncio
 
 LARGE = "INSERT INTO t VALUES (1, randomblob(1200000))"
 """A write that is sent in stages."""
@@ -171,11 +171,6 @@ def leader(tmp_path: Path) -> Iterator[Leader]:
         made = Leader(file, sandbox)
         yield made
     assert in_flight(made.gates) == 1, "a permit of the writer would keep the database awake"
-
-
-def in_asyncio(test: Callable[..., Any]) -> Callable[..., None]:
-    """Run an asynchronous test on asyncio, as a gateway worker would, instead of on trio."""
-    return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
 
 
 # Groups.

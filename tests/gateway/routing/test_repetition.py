@@ -10,12 +10,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from protocol.workers import Hop
 from runtime.common.channel.frames import Gate
 from runtime.common.channel.worker_config import WorkerConfig
-from runtime.common.requests.calls import Call
+from runtime.common.requests.calls import Call, Caller
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql.messages import Outcome
 from runtime.gateway.database.gates import Gates
@@ -26,8 +25,7 @@ from runtime.gateway.routing.link import IncomingLink, Link
 from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.routes import Routes
 from runtime.gateway.routing.siblings import Siblings
-from tests.common.pages.replica import LIMITS
-from tests.gateway.routing.test_link import call, play, request
+from tests.common.pages.replica import LIMITS, request
 
 HOPS = Hop("a", "a:8443", b""), Hop("b", "b:8443", b"")
 
@@ -120,9 +118,12 @@ def test_write_in_doubt_is_repeated_only_with_a_key(
             assert sibling.claim(router.local(gates.enter("shop", "users")).claim)
 
         async def write() -> object:
-            sent = replace(call(), writes=True, idempotency_key=key)
+            deadline = time.monotonic() + 60
+            sent = Call(Caller("shop"), "", "", b"", 60, deadline, writes=True, idempotency_key=key)
+            insert = request("INSERT INTO t VALUES (1)")
+            insert.database = "users"
             try:
-                return await router.run(sent, request("INSERT"), "writer", members.write)
+                return await router.run(sent, insert, "writer", members.write)
             except ApiError as error:
                 return "in doubt" if error.may_have_committed else error.type
 
@@ -138,4 +139,4 @@ def test_write_in_doubt_is_repeated_only_with_a_key(
         is_repeated = key and (fault == "broken link" or not is_remote)
         assert (outcome, members.runs) == ((Outcome(), 2) if is_repeated else ("in doubt", 1))
 
-    play(story())
+    asyncio.run(story())
