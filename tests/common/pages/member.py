@@ -50,7 +50,7 @@ class Member:
 
     def receive(self, number: int) -> None:
         """Append the batch that inserts this number, without applying it."""
-        before = self.leader.position
+        before = self.leader.writer_state
         reply = self._sandbox.write(request(f"INSERT INTO t VALUES ({number})"))
         (statements,) = self._sandbox.batches(reply, before)
         self.append(batch.encoded(statements))

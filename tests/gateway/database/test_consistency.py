@@ -74,12 +74,12 @@ class Worker:
         if not self.has_quorum:
             return Response(503, b"leadership lost while committing log")
         head = b"" if self.leads else FORWARDED
-        position = self.member.leader.db.execute(batch.POSITION).get
+        writer_state = self.member.leader.db.execute(batch.WRITER_STATE).get
         if "level=strong" in target:
             self.member.append(STRONG_READ)
             self.on_barrier()
             await asyncio.sleep(0)
-        return Response(200, orjson.dumps({"results": [{"values": [position]}]}), head)
+        return Response(200, orjson.dumps({"results": [{"values": [writer_state]}]}), head)
 
     async def run(self, _tenant: object, _source: object, job: SandboxJob, *_: object) -> Reply:
         with closing(Sandbox(self.member.file)) as sandbox:
@@ -195,7 +195,7 @@ async def test_follower_is_read_only_after_it_has_caught_up(
     """A stand-in needs its leader's batches. A stale read needs those of the baseline, or a
     restart of rqlited would take back rows that a client has seen."""
     member.receive(1)
-    baseline = member.leader.position.batches if consistency == "none" else 0
+    baseline = member.leader.writer_state.batches if consistency == "none" else 0
     worker = Worker(member, baseline)
     worker.leads = False
     worker.on_barrier = lambda: None
@@ -211,9 +211,9 @@ async def test_writer_gets_the_row_of_its_batch_only_once_the_file_has_it(member
     worker = Worker(member)
     worker.leads = False
     member.receive(1)
-    position = member.leader.position
-    row = await worker.replica.reached(worker.permit, position, time.monotonic() + 1e6)
-    assert row.batches == position.batches
+    writer_state = member.leader.writer_state
+    row = await worker.replica.reached(worker.permit, writer_state, time.monotonic() + 1e6)
+    assert row.batches == writer_state.batches
 
 
 @in_asyncio

@@ -138,7 +138,7 @@ class Leader:
             raise Retry(ApiError("unavailable", "there is no leader"))
         return self.apply(orjson.loads(body)), True
 
-    async def reached(self, permit: Permit, position: WriterState, deadline: float) -> Row:
+    async def reached(self, permit: Permit, writer_state: WriterState, deadline: float) -> Row:
         columns = "epoch, batches, began, writer, head"
         return Row(*self.file.db.execute(f"SELECT {columns} FROM state").get)
 
@@ -412,8 +412,10 @@ async def test_R37_stages_extend_a_deadline_while_they_progress_and_are_wanted(
         call.ticket.cancelled = CLIENT_LEFT if client_leaves else ""
         return leader.apply(statements)
 
-    async def insert(position: WriterState) -> Reply:
-        job = SandboxJob("", [request("INSERT INTO t VALUES (1, randomblob(2300000))")], position)
+    async def insert(writer_state: WriterState) -> Reply:
+        job = SandboxJob(
+            "", [request("INSERT INTO t VALUES (1, randomblob(2300000))")], writer_state
+        )
         return await leader.run(None, leader.source, job, None, 0, writer.stages)
 
     leader.deliver = slowly
@@ -459,9 +461,9 @@ async def test_session_excludes_other_writers_and_is_checked_at_its_commit(
     writer = leader.writer
     call = leader.call()
 
-    async def insert(position: WriterState) -> Reply:
+    async def insert(writer_state: WriterState) -> Reply:
         return leader.sandbox.run(
-            SandboxJob("", [request("INSERT INTO t VALUES (1, 0)")], position)
+            SandboxJob("", [request("INSERT INTO t VALUES (1, 0)")], writer_state)
         )
 
     await writer.acquire([call])

@@ -69,13 +69,13 @@ class Disk:
 
 @pytest.fixture
 def disk(member: Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
-    """At each sync, the member's witness may name only a durable snapshot."""
+    """At each sync, the mark ``verified`` may name only a durable snapshot."""
 
-    def check_witness(_path: Path) -> None:
-        assert not verification.has_witness(member.files) or made.has(member.snapshot)
+    def check_mark(_path: Path) -> None:
+        assert not verification.is_verified(member.files) or made.has(member.snapshot)
 
     made = Disk(tmp_path)
-    made.before_sync = check_witness
+    made.before_sync = check_mark
     monkeypatch.setattr(os, "fsync", made.fsync)
     return made
 
@@ -170,7 +170,7 @@ async def test_snapshot_is_marked_as_unsynced_until_it_is_durable(
     run.http.take_snapshot = take_snapshot
     assert (await run.snapshot(1e6)).ok
     assert disk.has(member.snapshot)
-    assert disk.has(member.files.witness)
+    assert disk.has(member.files.verified)
     assert verification.is_trusted(member.files)
 
 
@@ -201,7 +201,7 @@ async def test_no_snapshot_is_taken_of_a_file_that_has_missed_an_entry(
 
 
 @pytest.mark.parametrize("fault", ["missed entry", "failed checkpoint"])
-async def test_snapshot_that_lacks_a_write_gets_no_witness(
+async def test_snapshot_that_lacks_a_write_is_not_marked_as_verified(
     member: Member, run: Run, fault: str
 ) -> None:
     """rqlited reports success in both cases."""
@@ -218,7 +218,7 @@ async def test_snapshot_that_lacks_a_write_gets_no_witness(
     assert run.killed
     with pytest.raises(LacksWrites):
         await verification.verify(member.files)
-    assert not verification.has_witness(member.files)
+    assert not verification.is_verified(member.files)
 
 
 async def test_P36_failed_snapshot_makes_the_next_one_full(member: Member, run: Run) -> None:
@@ -244,7 +244,7 @@ async def test_snapshot_that_another_program_has_written_is_not_continued(
 ) -> None:
     """An incremental snapshot would keep that write."""
     member.snapshot.write_bytes(member.snapshot.read_bytes())
-    os.utime(member.files.witness, ns=(0, 0))  # Two writes can get the same modification time.
+    os.utime(member.files.verified, ns=(0, 0))  # Two writes can get the same modification time.
     run.http.take_snapshot = lambda: None
     await run.snapshot(1e6)
     assert member.snapshot.with_name(snapshot_files.FULL_NEEDED).exists()
