@@ -44,6 +44,8 @@ def interpreted(chart: Chart, state: str, event: str, subject: Any) -> str | Non
 
 @pytest.mark.parametrize("chart", CHARTS, ids=lambda chart: chart.declaration.__name__)
 def test_library_and_table_agree_on_every_state_event_and_guard(chart: Chart) -> None:
+    # The engine's tables were compiled at import, which is before `make mutants` enables a mutant.
+    chart = Chart(chart.declaration)
     for state, event in itertools.product(
         chart.states, {transition.event for transition in chart.transitions}
     ):
@@ -75,6 +77,7 @@ def test_guards_are_properties_of_the_subject_and_actions_are_its_methods() -> N
         ({}, {"cond": lambda: True}),
         ({}, {"cond": "a or b"}),
         ({}, {"unless": "a"}),
+        ({}, {"on": "send"}),
     ],
 )
 def test_compiler_rejects_what_it_does_not_model(state: Any, transition: Any) -> None:
@@ -84,4 +87,23 @@ def test_compiler_rejects_what_it_does_not_model(state: Any, transition: Any) ->
         go = first.to(last, **transition)
 
     with pytest.raises(ChartError):
+        Chart(Unsupported)
+
+
+@pytest.mark.parametrize("kind", ["internal", "without an event", "to a compound state"])
+def test_compiler_rejects_a_transition_that_is_no_move_to_one_state(kind: str) -> None:
+    class Unsupported(StateMachine):
+        first = State(initial=True)
+
+        class outer(State.Compound):  # noqa: N801
+            inner = State(initial=True)
+
+        go = first.to(outer if kind == "to a compound state" else outer.inner)
+        back = outer.inner.to(first)
+        if kind == "internal":
+            stay = first.to.itself(internal=True, on="hook")
+        elif kind == "without an event":
+            first.to(outer.inner, cond="guard")
+
+    with pytest.raises(ChartError, match="one atomic target"):
         Chart(Unsupported)

@@ -37,6 +37,9 @@ def test_newest_replica_has_the_highest_term_and_then_index(
         ("p4", {"responds": True}, ""),
         ("p3", {"responds": True, "force": "running"}, ""),
         ("p3", {"force": "running"}, "does not say which writes"),
+        ("p4", {"force": "running"}, ""),
+        ("p3", {"force": "lose-writes", "sole_writes": ("a/b",)}, ""),
+        ("p1", {"responds": True}, "does not retire itself"),
         ("p3", {"responds": True, "force": "running", "sole_writes": ("a/b",)}, "recover a/b"),
     ],
 )

@@ -9,13 +9,15 @@ broadcasts ``Dropped``. A record of a later epoch aborts it.
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import Record, Seal
+from protocol.wire.records import Preference, Record, Seal
+from tests.protocol.driver import ScriptedNode
 from tests.protocol.drop.states import (
     DROP_EPOCH,
     OUTCOME_TIMEOUT_OF_P2,
@@ -25,7 +27,7 @@ from tests.protocol.drop.states import (
     member_that_prepared_a_drop,
     record_written_by_p3,
 )
-from tests.protocol.samples import DATABASE, EPOCH, record
+from tests.protocol.samples import DATABASE, EPOCH, NODES, record
 from tests.protocol.states import (
     SLEEP_EPOCH,
     draining_member,
@@ -309,3 +311,77 @@ def test_record_update_keeps_the_count_of_failed_runs_when_no_drop_is_prepared()
     node.receive(ms.RecordUpdate(record_written_by_p3(phase="active", epoch=10)), sender="p3")
 
     assert node.replica.process.failures == 1
+
+
+@pytest.mark.parametrize(("prepared", "is_decided"), [(3, False), (4, True)])
+def test_drop_needs_four_of_five_members(prepared: int, is_decided: bool) -> None:
+    """Only three members may have a vote in Raft, so two could still commit writes."""
+    five = record(members=NODES, preference=Preference(1, "s1", replicas=5))
+    node = hibernating_member("p1", five)
+    node.receive(ms.DropRequest(DATABASE, until=node.now + limits.DROP_FRESH), sender="p4")
+    status = ms.ReplicaStatus(DATABASE, DROP_EPOCH, "hibernating")
+    for peer in node.peers:
+        node.receive(ms.PromiseResponse(DATABASE, DROP_EPOCH, True, status), sender=peer)
+
+    for peer in NODES[1:prepared]:
+        node.receive(ms.DropPrepared(DATABASE, DROP_EPOCH), sender=peer)
+
+    assert bool(node.advance(limits.LEASE).sent(ms.Dropped)) == is_decided
+
+
+def test_member_of_a_fenced_generation_leaves_a_drop_until_after_the_reconfiguration() -> None:
+    """Its request for an epoch would outbid the coordinator of that reconfiguration."""
+    node = hibernating_member("p1", record(fenced=True))
+
+    request = ms.DropRequest(DATABASE, until=node.now + limits.DROP_FRESH)
+
+    assert not node.receive(request, sender="p4").sent(ms.PromiseRequest)
+
+
+def test_member_stays_stopped_if_the_record_that_aborts_its_drop_is_fenced() -> None:
+    """The successor would lack any write that it accepted now (H5)."""
+    node = member_that_prepared_a_drop("p2")
+    aborting = record_written_by_p3(epoch=DROP_EPOCH + 1, phase="active")
+
+    effects = node.receive(ms.RecordUpdate(evolve(aborting, fenced=True)), sender="p3")
+
+    assert not effects.actions(fx.Start)
+    assert node.replica.state == "fenced"
+
+
+# --- a member that has only promised the drop's epoch ---------------------------------------------
+
+RESOLVE_TIMEOUT_OF_P2 = limits.DROP_DEADLINE + limits.RANK_DELAY
+
+
+def member_that_promised(purpose: ms.Purpose) -> ScriptedNode:
+    """Return the serving member p2, which has promised ``DROP_EPOCH`` to p1."""
+    node = serving_member("p2", hibernation_timeout=0)
+    node.receive(ms.PromiseRequest(DATABASE, DROP_EPOCH, purpose, node.record.stamp), sender="p1")
+    return node
+
+
+def test_serving_member_keeps_trying_to_abort_a_drop_whose_outcome_it_has_not_heard() -> None:
+    """If it lost its store, nobody would know that it had not prepared, and the drop could be
+    completed despite the writes since."""
+    node = member_that_promised("drop")
+
+    assert not node.advance(RESOLVE_TIMEOUT_OF_P2 - 1).sent(ms.PromiseRequest)
+    assert node.advance(1).sent_one(ms.PromiseRequest).epoch == DROP_EPOCH + 1
+    node.advance(RESOLVE_TIMEOUT_OF_P2 - 1)
+    assert node.advance(1).sent(ms.PromiseRequest)
+
+
+def test_promise_for_another_purpose_leaves_no_drop_to_abort() -> None:
+    node = member_that_promised("sleep")
+
+    assert not node.advance(RESOLVE_TIMEOUT_OF_P2).sent(ms.PromiseRequest)
+
+
+@pytest.mark.parametrize("epoch", [DROP_EPOCH, DROP_EPOCH + 1])
+def test_record_written_since_the_promise_leaves_no_drop_to_abort(epoch: int) -> None:
+    node = member_that_promised("drop")
+
+    node.receive(ms.RecordUpdate(record_written_by_p3(epoch=epoch, phase="active")), sender="p3")
+
+    assert not node.advance(RESOLVE_TIMEOUT_OF_P2).sent(ms.PromiseRequest)

@@ -549,3 +549,34 @@ def test_sleep_request_ends_the_wait_for_a_missing_replica() -> None:
     node.probe_returns()
 
     assert node.replica.state == "idle"
+
+
+def test_operators_sleep_request_outlasts_a_veto_unlike_that_of_a_full_node() -> None:
+    """A full node chooses another database instead, but the operator waits for this one."""
+    next_checks = []
+    for idle_after in (0, SECOND):
+        node = draining_member("p2")
+        node.receive(ms.SleepRequest(DATABASE, idle_after), sender="p3")
+
+        assert "sleep vetoed" in node.client_requests().logged
+
+        next_checks.append(node.time_until("idle"))
+    assert next_checks == [limits.PROBE_RETRY, TIMEOUT // 4]
+
+
+# --- a node that stops ----------------------------------------------------------------------------
+
+
+def test_stopping_node_requests_the_number_of_queries_in_flight_again() -> None:
+    """The last report may be a second old, and the node would wait for queries that have ended."""
+    node = serving_member("p2")
+    node.worker_reports_queries(in_flight=1)
+
+    assert node.step(ip.Stopping).action(fx.Gate).open
+
+
+def test_P30_stopping_node_does_not_open_a_gate_that_is_closed_for_a_sleep() -> None:
+    node = draining_member("p2")
+    node.worker_acks_gate(in_flight=1)
+
+    assert not any(gate.open for gate in node.step(ip.Stopping).actions(fx.Gate))

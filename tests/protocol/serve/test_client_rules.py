@@ -23,6 +23,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
+from protocol.wire import rows
 from protocol.wire.records import Record, Seal, Stamp, initial_record
 from tests.protocol.driver import WORKER, Output, ScriptedNode
 from tests.protocol.samples import (
@@ -30,6 +31,7 @@ from tests.protocol.samples import (
     EPOCH,
     MEMBERS,
     member,
+    member_rows,
     record,
     record_from_p1,
     store_id,
@@ -635,3 +637,88 @@ def test_R39_frequent_reads_wake_nothing_if_the_node_of_another_member_is_full()
     node.step(ip.SealedReadServed, DATABASE)
 
     assert not node.advance(SECOND).sent(ms.WakeIntent)
+
+
+def test_P62_member_that_has_lost_its_promises_does_not_read_its_sealed_copy() -> None:
+    """It may have forgotten a start, so the seal in its record says nothing about the file."""
+    sealed = record(seal=Seal(EPOCH, applied=9))
+    node = ready_node("p2", *member_rows(sealed), rows.Forgotten(DATABASE))
+
+    effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+
+    assert permits(effects) == [(WORKER, False)]
+    assert not effects.sent(ms.CurrentRequest)
+
+
+def test_P34_permit_names_the_seal_of_the_copy() -> None:
+    """The runtime honours it only for the very file that this stop has left."""
+    node = sealed_member()
+    request = node.step(ip.ReadSealed, WORKER, "myapp", "users").sent_one(ms.CurrentRequest)
+
+    effects = node.receive(ms.CurrentResponse(DATABASE, request.number, asleep=True), sender="p1")
+
+    assert effects.action(fx.SealedCopy).seal == Seal(EPOCH, applied=9)
+
+
+def test_member_whose_copy_is_not_readable_names_no_other_member_and_invites_no_retry() -> None:
+    """Its client then waits for the wake here, which is under way."""
+    node = hibernating_member("p2", record(seal=Seal(EPOCH, applied=9)))
+    node.client_requests()
+    node.rqlited_exits("crashed")
+
+    denial = node.step(ip.ReadSealed, WORKER, "myapp", "users").action(fx.SealedCopy)
+
+    assert (denial.open, denial.hops, denial.retry) == (False, (), False)
+
+
+# --- the order of the routes ----------------------------------------------------------------------
+
+
+def routes(node: ScriptedNode) -> list[str]:
+    return [hop.peer for hop in node.client_requests().action(fx.Route).hops]
+
+
+def non_member_of_an_active_database() -> ScriptedNode:
+    node = ready_node("p4", record(phase="active"))
+    for peer in MEMBERS:
+        node.step(ip.PortsChecked, peer, "first", ())
+    return node
+
+
+@pytest.mark.parametrize("cause", ["stopping", "closed port"])
+def test_member_that_would_probably_not_respond_is_routed_to_last(cause: str) -> None:
+    node = non_member_of_an_active_database()
+    first, *others = routes(node)
+
+    if cause == "stopping":
+        node.receive_heartbeat(first, away=60 * SECOND)
+    else:
+        node.step(ip.PortsChecked, first, "first", ("gateway",))
+
+    assert routes(node) == [*others, first]
+
+
+def test_P82_degraded_members_get_no_queries_unless_the_quorum_needs_them() -> None:
+    """A write at a member whose disk hangs would be in doubt."""
+    node = non_member_of_an_active_database()
+
+    node.step(ip.DegradationChanged, "p1", "hung-disk")
+    assert sorted(routes(node)) == ["p2", "p3"]
+
+    node.step(ip.DegradationChanged, "p2", "slow-disk")
+    assert sorted(routes(node)) == ["p1", "p2", "p3"]
+
+
+def test_client_of_full_members_waits_for_a_slot_and_then_gets_that_cause() -> None:
+    node = ready_node("p4", record())
+    for peer in MEMBERS:
+        node.receive_heartbeat(peer, room=0)
+    node.client_requests()
+
+    effects = node.advance(node.config.wake_deadline)
+    assert effects.actions(fx.ExtendWake)
+    assert not effects.actions(fx.Answer)
+
+    effects = node.advance(node.config.room_deadline + 2 * node.config.wake_deadline)
+    assert effects.action(fx.Answer).problem == "max-databases"
+    assert not effects.actions(fx.ExtendWake)

@@ -1,0 +1,260 @@
+"""When a node moves a replica or hands over a leadership, to even out the load.
+
+The cluster has four nodes, and p4 has no replica. The node under test is p3, which gives up a
+replica first among nodes with equally many.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from protocol import inputs as ip
+from protocol import limits
+from protocol.limits import SECOND
+from protocol.wire import messages as ms
+from protocol.wire.records import Preference, Record, Stamp, Version
+from tests.protocol.driver import Output, ScriptedNode, T
+from tests.protocol.samples import EPOCH, MEMBERS, NODES, member, member_rows, record
+from tests.protocol.states import ready_node
+
+REBALANCE_AFTER = 10 * SECOND
+LONG_ENOUGH = 3 * REBALANCE_AFTER
+"""Within this time a node begins whatever it is going to begin."""
+INCARNATIONS = ["s2-0-00", "s2-1-00", "s2-2-00"]
+FIRST = INCARNATIONS[0]
+
+
+def database(number: int, **fields: Any) -> Record:
+    return record(incarnation=f"s2-{number}-00", name=f"tenant{number}", **fields)
+
+
+def databases(count: int, **fields: Any) -> list[Record]:
+    return [database(number, **fields) for number in range(count)]
+
+
+def member_of(
+    records: list[Record], name: str = "p3", *, leader: str = "p1", **settings: Any
+) -> ScriptedNode:
+    """Return a node with these records, whose peers lead no long-running database. ``leader`` leads
+    the active ones, which never hibernate."""
+    stored = [
+        row for each in records for row in (member_rows(each) if each.member(name) else [each])
+    ]
+    usual = {"cluster": NODES[:4], "rebalance_after": REBALANCE_AFTER, "hibernation_timeout": 0}
+    node = ready_node(name, *stored, **usual | settings)
+    for peer in node.peers:
+        node.receive_heartbeat(peer, load=ms.Load(0, 0, 0))
+        node.step(ip.PortsChecked, peer, "first", ())
+    for incarnation in sorted(node.state.awake):
+        node_id = member(leader).node_id(incarnation)
+        node.rqlited_reports(ip.LeaderChanged, incarnation, leader=node_id)
+        node.rqlited_becomes_ready(incarnation, leader=name == leader)
+        node.worker_acks_gate(incarnation)
+        woken = node.state.records[incarnation].at(Version(1, EPOCH + 2, 0, "s1"), "active")
+        node.receive(ms.RecordUpdate(woken), sender="p1")
+    return node
+
+
+def next_sent(node: ScriptedNode, kind: type[T]) -> T:
+    for _ in range(LONG_ENOUGH // SECOND):
+        if (effects := node.advance(SECOND)).sent(kind):
+            return effects.sent_one(kind)
+    raise AssertionError(f"no {kind.__name__} was sent")
+
+
+# --- hibernating replicas -------------------------------------------------------------------------
+
+
+def moves(effects: Output) -> list[str]:
+    return [decision.because for decision in effects.decisions if decision.event == "move begun"]
+
+
+def test_one_replica_moves_to_the_emptiest_node_once_the_cluster_has_been_calm() -> None:
+    node = member_of(databases(3))
+
+    assert not moves(node.advance(REBALANCE_AFTER - 1))
+    assert moves(node.advance(REBALANCE_AFTER + 2 * SECOND)) == ["its members will be p1, p2, p4"]
+
+
+@pytest.mark.parametrize(
+    ("count", "name", "settings"),
+    [(2, "p3", {}), (3, "p2", {}), (3, "p3", {"rebalance_after": 0})],
+    ids=["small difference", "another node's turn", "switched off"],
+)
+def test_no_replica_moves_needlessly(count: int, name: str, settings: Any) -> None:
+    """A second node that moved a replica at the same time could reverse the difference."""
+    assert not moves(member_of(databases(count), name, **settings).advance(LONG_ENOUGH))
+
+
+@pytest.mark.parametrize(
+    "heartbeat",
+    [{"spare": 0}, {"stored": 1 << 40}, {"zone": "a"}],
+    ids=["no disk space", "few but large replicas", "zone of another member"],
+)
+def test_no_replica_moves_to_an_unsuitable_node(heartbeat: Any) -> None:
+    node = member_of(databases(3))
+    node.receive_heartbeat("p2", zone="a")
+    node.receive_heartbeat("p1", zone="b")
+    node.receive_heartbeat("p4", **heartbeat)
+
+    assert not moves(node.advance(LONG_ENOUGH))
+
+
+def lose_a_replica(node: ScriptedNode) -> None:
+    """Make the node a member of a further database, whose data it lacks."""
+    node.receive(ms.RecordUpdate(database(9, stamp=Stamp(1, 4, 0))), sender="p1")
+
+
+def lack_a_member(node: ScriptedNode) -> None:
+    node.receive(ms.RecordUpdate(database(9, members=("p1", "p2"))), sender="p1")
+
+
+def isolate(node: ScriptedNode) -> None:
+    for peer in node.peers:
+        node.receive_heartbeat(peer, reachable=node.peers)
+
+
+TROUBLES: dict[str, Callable[[ScriptedNode], object]] = {
+    "decommission": lambda node: node.receive_heartbeat("p1", decommissioning=True),
+    "degraded node": lambda node: node.step(ip.DegradationChanged, "p1", "slow-disk"),
+    "planned stop": lambda node: node.receive_heartbeat("p1", away=100 * SECOND),
+    "own stop": lambda node: node.step(ip.Stopping),
+    "lost replica": lose_a_replica,
+    "missing member": lack_a_member,
+    "isolation": isolate,
+}
+
+
+@pytest.mark.parametrize("trouble", TROUBLES)
+def test_no_replica_moves_while_the_cluster_is_in_trouble(trouble: str) -> None:
+    """A move takes a copy away, and competes with the repairs for disks and the network."""
+    node = member_of(databases(4))
+
+    TROUBLES[trouble](node)
+
+    assert not moves(node.advance(LONG_ENOUGH))
+
+
+def test_database_whose_move_has_failed_leaves_its_turn_to_another() -> None:
+    """One database that cannot move would otherwise block all balancing."""
+    node = member_of(databases(3))
+    request = next_sent(node, ms.PrefetchRequest)
+    node.step(ip.Fetched, *node.state.tasks, FIRST)
+
+    for peer in node.peers:
+        awake = ms.PrefetchResponse(FIRST, request.token, member(peer), has_log=True, awake=True)
+        node.receive(awake, sender=peer)
+
+    request = next_sent(node, ms.PrefetchRequest)
+    assert request.record.incarnation == INCARNATIONS[1]
+
+
+# --- awake replicas -------------------------------------------------------------------------------
+
+
+def test_follower_requests_the_move_of_one_long_running_replica_from_its_leader() -> None:
+    """It then waits for the result, since a second move could reverse the difference."""
+    node = member_of(databases(3, phase="active"))
+    assert not node.advance(REBALANCE_AFTER - 1).sent(ms.MoveRequest)
+
+    effects = node.advance(limits.MOVE_WINDOW)
+
+    assert effects.sent(ms.MoveRequest) == [ms.MoveRequest(FIRST, "p4")]
+    assert effects.recipients(ms.MoveRequest) == ["p1"]
+
+
+def test_databases_take_turns_if_their_leaders_ignore_the_requests() -> None:
+    node = member_of(databases(3, phase="active"))
+
+    moved = [next_sent(node, ms.MoveRequest) for _ in range(3)]
+
+    assert [request.incarnation for request in moved] == INCARNATIONS
+
+
+def test_databases_that_have_just_woken_do_not_move() -> None:
+    """Each burst of wakes would otherwise move replicas back and forth."""
+    node = member_of(databases(2, phase="active"))
+    node.advance(LONG_ENOUGH)
+
+    node.receive(ms.RecordUpdate(database(2, phase="active")), sender="p1")
+
+    assert not node.advance(REBALANCE_AFTER - 1).sent(ms.MoveRequest)
+
+
+@pytest.mark.parametrize(
+    "heartbeat",
+    [{"load": None}, {"load": ms.Load(0, 0, None)}, {"room": 0}, {"spare": 0}, {"zone": "a"}],
+    ids=["older release", "not calm yet", "no slot", "no disk space", "zone of another member"],
+)
+def test_no_awake_replica_moves_to_a_node_that_is_not_ready_for_it(heartbeat: Any) -> None:
+    node = member_of(databases(3, phase="active"))
+    node.receive_heartbeat("p1", zone="a")
+    node.receive_heartbeat("p4", **heartbeat)
+
+    assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
+
+
+@pytest.mark.parametrize(("count", "name"), [(2, "p3"), (3, "p2")])
+def test_awake_replica_stays_if_the_difference_is_small_or_another_node_moves_first(
+    count: int, name: str
+) -> None:
+    node = member_of(databases(count, phase="active"), name)
+
+    assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
+
+
+def test_no_awake_replica_moves_while_another_database_has_a_surplus_member() -> None:
+    """That is how every node sees that a move is under way."""
+    moving = database(9, phase="active", candidates=("p4",))
+    node = member_of([*databases(3, phase="active"), moving])
+
+    assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
+
+
+def test_database_that_lacks_a_member_is_not_moved() -> None:
+    """Its repair comes first."""
+    short = evolve(database(0, phase="active"), preference=Preference(1, "s1", replicas=5))
+    node = member_of([short, *databases(3, phase="active")[1:]])
+
+    assert next_sent(node, ms.MoveRequest).incarnation != FIRST
+
+
+# --- leaders --------------------------------------------------------------------------------------
+
+
+def handovers(effects: Output) -> list[str]:
+    return [each.because for each in effects.decisions if each.event == "handover begun"]
+
+
+@pytest.mark.parametrize(("count", "hands_over"), [(1, False), (2, True)])
+def test_node_hands_over_to_a_member_that_leads_two_fewer(count: int, hands_over: bool) -> None:
+    """With a difference of one, the leadership would go back and forth."""
+    node = member_of(databases(count, phase="active"), leader="p3", cluster=MEMBERS)
+
+    assert bool(handovers(node.advance(LONG_ENOUGH))) == hands_over
+
+
+def test_node_that_leads_all_its_databases_hands_one_over_so_that_its_replica_can_move() -> None:
+    """Only a follower can move, because the leader executes the move."""
+    node = member_of(databases(3, phase="active"), leader="p3")
+    for peer in ("p1", "p2"):
+        node.receive_heartbeat(peer, load=ms.Load(3, 3, 3))
+
+    effects = node.advance(LONG_ENOUGH)
+
+    assert handovers(effects)[0] == "this replica is going to move"
+    assert not effects.sent(ms.MoveRequest)
+
+
+def test_node_pauses_between_handovers_and_tries_each_database_once_before_any_again() -> None:
+    """Each attempt makes a database's clients wait, even if no successor responds, as here."""
+    node = member_of(databases(2, phase="active"), leader="p3", cluster=MEMBERS)
+
+    effects = node.advance(REBALANCE_AFTER + limits.REPAIR_REPEAT - SECOND)
+
+    begun = [each.database for each in effects.decisions if each.event == "handover begun"]
+    assert begun == ["myapp_tenant0", "myapp_tenant1"]
