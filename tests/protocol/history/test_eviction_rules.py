@@ -95,6 +95,15 @@ def test_no_eviction_begins_while_the_database_wakes() -> None:
     assert not begins_eviction(node, within=1)
 
 
+def test_member_that_has_prepared_a_drop_begins_no_eviction() -> None:
+    """The outcome of the drop has to be decided first (R8)."""
+    node = member_of_second_generation("p1")
+    node.advance(EVICT_AFTER - 1)
+    node.receive(ms.PrepareDrop(DATABASE, EPOCH + 1, node.now + limits.DROP_FRESH), sender="p2")
+
+    assert not begins_eviction(node, within=1)
+
+
 def test_evicted_database_is_not_evicted_again() -> None:
     node = member_of_second_generation("p1", evicted=True)
 

@@ -103,9 +103,10 @@ def test_syncing_node_wakes_nothing() -> None:
     effects = node.boot()
     for peer in node.peers:
         effects += node.receive_heartbeat(peer)
-    log_is_read(node, effects + node.advance(0))
+    effects += node.advance(0)
+    assert log_is_read(node, effects).actions(fx.Upload)
 
-    assert not wakes(upload_ends(node))
+    assert not wakes(upload_ends(node) + node.advance(2 * limits.UPLOAD_RANK_DELAY))
 
 
 @pytest.mark.parametrize(

@@ -82,6 +82,13 @@ def test_member_that_is_listed_again_after_its_replacement_loses_the_permission(
     assert PERMISSION not in node.store
 
 
+def test_bootstrap_uses_up_the_permission() -> None:
+    node = permitted_member()
+    node.client_requests()
+
+    assert PERMISSION in node.rqlited_exits("bootstrapped").deleted_keys
+
+
 def test_bootstrap_of_an_ended_generation_leaves_the_permission_for_the_next() -> None:
     """The next generation may need this member for its majority."""
     node = permitted_member()

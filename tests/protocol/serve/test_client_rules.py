@@ -24,7 +24,7 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import Record, Seal, Stamp, initial_record
+from protocol.wire.records import Record, Seal, Stamp, initial_record, quarantined
 from tests.protocol.driver import WORKER, Output, ScriptedNode
 from tests.protocol.samples import (
     DATABASE,
@@ -648,6 +648,15 @@ def test_P62_member_that_has_lost_its_promises_does_not_read_its_sealed_copy() -
 
     assert permits(effects) == [(WORKER, False)]
     assert not effects.sent(ms.CurrentRequest)
+
+
+def test_P15_quarantine_ends_the_reads_of_the_sealed_copy() -> None:
+    """The name now means another database."""
+    node = sealed_member_with_readers(WORKER)
+
+    effects = node.receive(ms.RecordUpdate(quarantined(node.record)), sender="p1")
+
+    assert permits(effects) == [(WORKER, False)]
 
 
 def test_P34_permit_names_the_seal_of_the_copy() -> None:

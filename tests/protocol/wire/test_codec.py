@@ -61,6 +61,8 @@ def test_mutated_message_is_rejected_or_decodes_to_a_known_type(
         ([True, 20, ["a", 1]], "version True"),
         ([1, 99, []], "unknown tag 99"),
         ([1, 69, []], "unknown tag 69"),
+        ([1, [20], []], "unknown tag [20]"),
+        ([1, 20, ["a", 1, 2]], "WakeIntent of 2 fields"),
         ([1, 20, ["a"]], "WakeIntent of 2 fields"),
         ([1, 20, ["a", "x"]], "expected int"),
         ([1, 20, ["a", True]], "expected int"),
