@@ -50,13 +50,17 @@ def member_of(
         node.receive_heartbeat(peer, load=ms.Load(0, 0, 0))
         node.step(ip.PortsChecked, peer, "first", ())
     for incarnation in sorted(node.state.awake):
-        node_id = member(leader).node_id(incarnation)
-        node.rqlited_reports(ip.LeaderChanged, incarnation, leader=node_id)
-        node.rqlited_becomes_ready(incarnation, leader=name == leader)
-        node.worker_acks_gate(incarnation)
-        woken = node.state.records[incarnation].at(Version(1, EPOCH + 2, 0, "s1"), "active")
-        node.receive(ms.RecordUpdate(woken), sender="p1")
+        finish_wake(node, incarnation, leader)
     return node
+
+
+def finish_wake(node: ScriptedNode, incarnation: str, leader: str) -> None:
+    node_id = member(leader).node_id(incarnation)
+    node.rqlited_reports(ip.LeaderChanged, incarnation, leader=node_id)
+    node.rqlited_becomes_ready(incarnation, leader=node.name == leader)
+    node.worker_acks_gate(incarnation)
+    woken = node.state.records[incarnation].at(Version(1, EPOCH + 2, 0, "s1"), "active")
+    node.receive(ms.RecordUpdate(woken), sender="p1")
 
 
 def next_sent(node: ScriptedNode, kind: type[T]) -> T:
@@ -87,7 +91,9 @@ def test_one_replica_moves_to_the_emptiest_node_once_the_cluster_has_been_calm()
 )
 def test_no_replica_moves_needlessly(count: int, name: str, settings: Any) -> None:
     """A second node that moved a replica at the same time could reverse the difference."""
-    assert not moves(member_of(databases(count), name, **settings).advance(LONG_ENOUGH))
+    node = member_of(databases(count), name, **settings)
+
+    assert not node.advance(LONG_ENOUGH).sent(ms.PrefetchRequest)
 
 
 @pytest.mark.parametrize(
@@ -98,7 +104,6 @@ def test_no_replica_moves_needlessly(count: int, name: str, settings: Any) -> No
 def test_no_replica_moves_to_an_unsuitable_node(heartbeat: Any) -> None:
     node = member_of(databases(3))
     node.receive_heartbeat("p2", zone="a")
-    node.receive_heartbeat("p1", zone="b")
     node.receive_heartbeat("p4", **heartbeat)
 
     assert not moves(node.advance(LONG_ENOUGH))
@@ -110,7 +115,7 @@ def lose_a_replica(node: ScriptedNode) -> None:
 
 
 def lack_a_member(node: ScriptedNode) -> None:
-    node.receive(ms.RecordUpdate(database(9, members=("p1", "p2"))), sender="p1")
+    node.receive(ms.RecordUpdate(database(9, members=("p4",))), sender="p1")
 
 
 def isolate(node: ScriptedNode) -> None:
@@ -119,7 +124,7 @@ def isolate(node: ScriptedNode) -> None:
 
 
 TROUBLES: dict[str, Callable[[ScriptedNode], object]] = {
-    "decommission": lambda node: node.receive_heartbeat("p1", decommissioning=True),
+    "decommission": lambda node: node.receive_heartbeat("p4", decommissioning=True),
     "degraded node": lambda node: node.step(ip.DegradationChanged, "p1", "slow-disk"),
     "planned stop": lambda node: node.receive_heartbeat("p1", away=100 * SECOND),
     "own stop": lambda node: node.step(ip.Stopping),
@@ -137,6 +142,13 @@ def test_no_replica_moves_while_the_cluster_is_in_trouble(trouble: str) -> None:
     TROUBLES[trouble](node)
 
     assert not moves(node.advance(LONG_ENOUGH))
+
+
+def test_only_one_hibernating_replica_moves_at_a_time() -> None:
+    """The counts do not show a move until it is finished."""
+    node = member_of(databases(6))
+
+    assert len(moves(node.advance(LONG_ENOUGH))) == 1
 
 
 def test_database_whose_move_has_failed_leaves_its_turn_to_another() -> None:
@@ -175,16 +187,6 @@ def test_databases_take_turns_if_their_leaders_ignore_the_requests() -> None:
     assert [request.incarnation for request in moved] == INCARNATIONS
 
 
-def test_databases_that_have_just_woken_do_not_move() -> None:
-    """Each burst of wakes would otherwise move replicas back and forth."""
-    node = member_of(databases(2, phase="active"))
-    node.advance(LONG_ENOUGH)
-
-    node.receive(ms.RecordUpdate(database(2, phase="active")), sender="p1")
-
-    assert not node.advance(REBALANCE_AFTER - 1).sent(ms.MoveRequest)
-
-
 @pytest.mark.parametrize(
     "heartbeat",
     [{"load": None}, {"load": ms.Load(0, 0, None)}, {"room": 0}, {"spare": 0}, {"zone": "a"}],
@@ -213,6 +215,13 @@ def test_no_awake_replica_moves_while_another_database_has_a_surplus_member() ->
     node = member_of([*databases(3, phase="active"), moving])
 
     assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
+
+
+def test_database_is_not_moved_to_a_node_that_is_its_member_already() -> None:
+    shared = database(0, phase="active", members=("p1", "p3", "p4"))
+    node = member_of([shared, *databases(4, phase="active")[1:]])
+
+    assert next_sent(node, ms.MoveRequest).incarnation != FIRST
 
 
 def test_database_that_lacks_a_member_is_not_moved() -> None:
@@ -258,3 +267,14 @@ def test_node_pauses_between_handovers_and_tries_each_database_once_before_any_a
 
     begun = [each.database for each in effects.decisions if each.event == "handover begun"]
     assert begun == ["myapp_tenant0", "myapp_tenant1"]
+
+
+def test_database_counts_only_when_it_has_been_awake_for_long() -> None:
+    """Each burst of wakes would otherwise move leaders and replicas back and forth."""
+    node = member_of([database(0, phase="active"), database(1)], leader="p3", cluster=MEMBERS)
+    node.advance(REBALANCE_AFTER + SECOND)
+    node.client_requests("tenant1")
+    finish_wake(node, INCARNATIONS[1], "p3")
+
+    assert not handovers(node.advance(REBALANCE_AFTER))
+    assert handovers(node.advance(REBALANCE_AFTER))

@@ -639,10 +639,14 @@ def test_R39_frequent_reads_wake_nothing_if_the_node_of_another_member_is_full()
     assert not node.advance(SECOND).sent(ms.WakeIntent)
 
 
-def test_P62_member_that_has_lost_its_promises_does_not_read_its_sealed_copy() -> None:
-    """It may have forgotten a start, so the seal in its record says nothing about the file."""
-    sealed = record(seal=Seal(EPOCH, applied=9))
-    node = ready_node("p2", *member_rows(sealed), rows.Forgotten(DATABASE))
+@pytest.mark.parametrize(
+    "row",
+    [rows.EpochPromise(DATABASE, EPOCH + 1, ""), rows.Forgotten(DATABASE)],
+    ids=["a start has fenced the next epoch", "its promises are lost"],
+)
+def test_P41_restarted_member_does_not_read_a_copy_on_which_rqlited_may_have_run(row: Any) -> None:
+    """The seal in its record then says nothing about the file."""
+    node = ready_node("p2", *member_rows(record(seal=Seal(EPOCH, applied=9))), row)
 
     effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
 
@@ -669,11 +673,14 @@ def test_P34_permit_names_the_seal_of_the_copy() -> None:
     assert effects.action(fx.SealedCopy).seal == Seal(EPOCH, applied=9)
 
 
-def test_member_whose_copy_is_not_readable_names_no_other_member_and_invites_no_retry() -> None:
-    """Its client then waits for the wake here, which is under way."""
-    node = hibernating_member("p2", record(seal=Seal(EPOCH, applied=9)))
+def test_P34_copy_is_not_read_during_a_second_start() -> None:
+    """The first rqlited may have taken part in a write. The client waits for the wake here, and is
+    neither sent to another member nor invited to try again."""
+    node = sealed_member()
     node.client_requests()
     node.rqlited_exits("crashed")
+    node.advance(node.time_until("backoff") or 0)
+    assert node.replica.process.state == "starting"
 
     denial = node.step(ip.ReadSealed, WORKER, "myapp", "users").action(fx.SealedCopy)
 
