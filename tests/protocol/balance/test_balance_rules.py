@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from attrs import evolve
 
+from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
@@ -217,6 +218,30 @@ def test_no_awake_replica_moves_while_another_database_has_a_surplus_member() ->
     assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
 
 
+def test_only_a_follower_requests_a_move_and_it_backs_off_before_it_repeats_that() -> None:
+    """The node leads the first two databases, and so could not have their replicas moved."""
+    node = member_of(databases(3, phase="active"))
+    for peer in node.peers:
+        node.receive_heartbeat(peer, load=ms.Load(2, 2, 2))
+    for incarnation in INCARNATIONS[:2]:
+        node_id = member("p3").node_id(incarnation)
+        node.rqlited_reports(ip.LeaderChanged, incarnation, leader=node_id)
+
+    effects = node.advance(REBALANCE_AFTER + limits.REPAIR_REPEAT - 1)
+
+    assert effects.sent(ms.MoveRequest) == [ms.MoveRequest(INCARNATIONS[2], "p4")]
+    assert node.advance(1).sent(ms.MoveRequest)
+
+
+def test_long_running_databases_of_other_nodes_take_the_slots_of_the_target() -> None:
+    """The directory shows that sooner than the target's heartbeats do."""
+    alone = {"members": ("p4",), "preference": Preference(1, "s1", replicas=1)}
+    node = member_of([*databases(4, phase="active"), database(9, phase="active", **alone)])
+    node.receive_heartbeat("p4", room=1)
+
+    assert not node.advance(LONG_ENOUGH).sent(ms.MoveRequest)
+
+
 def test_database_is_not_moved_to_a_node_that_is_its_member_already() -> None:
     shared = database(0, phase="active", members=("p1", "p3", "p4"))
     node = member_of([shared, *databases(4, phase="active")[1:]])
@@ -278,3 +303,14 @@ def test_database_counts_only_when_it_has_been_awake_for_long() -> None:
 
     assert not handovers(node.advance(REBALANCE_AFTER))
     assert handovers(node.advance(REBALANCE_AFTER))
+
+
+def test_new_worker_receives_the_gate_that_a_handover_has_closed() -> None:
+    """The leader yields only when every worker has acknowledged that gate, and the worker's queries
+    have to wait at it for the new leader."""
+    node = member_of(databases(2, phase="active"), leader="p3", cluster=MEMBERS)
+    assert handovers(node.advance(REBALANCE_AFTER))
+
+    gates = node.step(ip.WorkerJoined, worker=2).actions(fx.Gate)
+
+    assert [(gate.open, gate.handover) for gate in gates] == [(False, True), (True, False)]

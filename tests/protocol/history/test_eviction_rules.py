@@ -69,6 +69,15 @@ def test_eviction_of_an_unused_database_begins_with_a_reconfiguration() -> None:
     assert not effects.actions(fx.Upload)
 
 
+def test_databases_that_are_due_at_once_are_evicted_one_after_the_other() -> None:
+    """After a boot, thousands may be due."""
+    other = record(incarnation="s2-2-00", name="orders")
+    node = ready_node("p1", *member_rows(record()), *member_rows(other), **SETTINGS)
+    assert node.advance(EVICT_AFTER).logged.count("eviction begun") == 1
+
+    assert begins_eviction(node, within=limits.EVICT_PAUSE)
+
+
 def test_only_the_coordinator_begins_an_eviction_and_the_others_keep_it_in_their_queues() -> None:
     """Another member has to take over if the coordinator goes down."""
     node = hibernating_member("p2", **SETTINGS)
@@ -211,6 +220,17 @@ def test_member_keeps_files_that_became_needed_during_the_upload(need: str) -> N
         "fetch": ms.PrefetchRequest(stored, "token", stored.generation, stored.peers),
     }
     node.receive(messages[need], sender="p2")
+
+    assert not upload_ends(node).actions(fx.Evict)
+
+
+def test_member_keeps_files_that_a_start_has_found_to_be_of_another_database() -> None:
+    """The bucket's copy of this database says nothing about them."""
+    node = member_of_second_generation("p1", evicted=True)
+    node.client_requests()
+    node.rqlited_exits("data_foreign")
+    node.advance(2 * node.config.wake_deadline)
+    assert node.replica.state == "hibernating"
 
     assert not upload_ends(node).actions(fx.Evict)
 

@@ -97,6 +97,16 @@ def test_replica_that_has_stopped_for_good_is_not_woken(message: Any) -> None:
     assert not wakes(upload_ends(node))
 
 
+def test_member_whose_files_are_unusable_wakes_nothing() -> None:
+    """Its start would fail again."""
+    node = member_that_uploads()
+    upload_ends(node)
+    node.rqlited_exits("data_foreign")
+    log_is_read(node, node.advance(2 * node.config.wake_deadline + limits.UPLOAD_BACKOFF))
+
+    assert not wakes(upload_ends(node) + node.advance(limits.UPLOAD_BACKOFF))
+
+
 def test_syncing_node_wakes_nothing() -> None:
     """Its record may be out of date."""
     node = ScriptedNode("p1", *member_rows(record()), bucket="backup")

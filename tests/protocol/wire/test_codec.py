@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from protocol import limits
 from protocol.wire import codec
 from protocol.wire.messages import WakeIntent
+from protocol.wire.rows import EpochPromise
 from tests.protocol.values import values
 
 ANY_MESSAGE = st.one_of([values(kind) for tag, kind in codec.TAGS.items() if tag in codec.WIRE])
@@ -79,6 +80,12 @@ def test_oversized_message_is_rejected_by_encoder_and_decoder() -> None:
         codec.encode(WakeIntent("x" * limits.MESSAGE_BYTES, 1))
     with pytest.raises(codec.CodecError, match="above the bound"):
         codec.decode(b"\x00" * (limits.MESSAGE_BYTES + 1))
+
+
+def test_row_may_be_larger_than_a_message() -> None:
+    """The bound protects a receiver from its peers, and must not make a write of the store fail."""
+    row = EpochPromise("x" * limits.MESSAGE_BYTES, 1, "p1")
+    assert codec.decode_row(codec.encode(row)) == row
 
 
 # --- the grammar ----------------------------------------------------------------------------------

@@ -99,6 +99,7 @@ def test_value_of_another_type_is_rejected(kind: Any, plain: Any, interns: bool)
 
 def test_whole_number_is_accepted_for_a_float() -> None:
     assert structure.decoder(float)(1) == 1.0
+    assert structure.decoder(Old)(["a", 1]) == Old("a", 1.0)
 
 
 @pytest.mark.parametrize("value", [1 << 512, cbor2.CBORTag(2, [1]), cbor2.CBORTag(28, [])])
