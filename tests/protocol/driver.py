@@ -49,6 +49,7 @@ _KEYS = {
     rows.EpochPromise: "promise/{0.incarnation}",
     rows.ReplicaDirectory: "instance/{0.incarnation}",
     rows.PreparedDrop: "withdrawn/{0.incarnation}",
+    rows.UploadReceipt: "uploaded/{0.incarnation}",
     ApiKey: "key/{0.digest}",
     ClusterVersion: "version",
 }
