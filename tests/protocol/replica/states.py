@@ -9,7 +9,7 @@ from protocol import limits
 from protocol.local import overload
 from protocol.wire import rows
 from protocol.wire.records import Generation, Origin, Position, Record, Stamp, Version
-from tests.protocol.driver import Output, ScriptedNode
+from tests.protocol.driver import ScriptedNode
 from tests.protocol.samples import DATABASE, EPOCH, member_rows, record
 
 BUCKET = "backup"
@@ -30,11 +30,12 @@ def unstarted_rows(stored: Record) -> tuple[Any, ...]:
     return (*member_rows(stored), permission)
 
 
-def node_begins_to_lag(node: ScriptedNode, incarnation: str = DATABASE) -> Output:
+def node_begins_to_lag(node: ScriptedNode, incarnation: str = DATABASE) -> None:
     """Let queries of this database take so much CPU time that the node's timers expire late."""
-    effects = Output()
-    while not overload.lags(node.state):
-        effects += node.worker_reports_queries(incarnation)
+    for _ in range(limits.LAG_OF):
+        node.worker_reports_queries(incarnation)
         node.now += limits.LAG_INTERVAL + limits.LAG_COUNTED
-        effects += node.step(ip.Tick)
-    return effects
+        node.step(ip.Tick)
+        if overload.lags(node.state):
+            return
+    raise AssertionError("the node does not lag")

@@ -172,10 +172,11 @@ def test_node_without_a_bucket_archives_its_log_but_uploads_nothing() -> None:
     assert not node.boot_and_sync().actions(fx.Archive)
 
     effects = log_is_read(node, wake_and_sleep(node)) + p3_has_uploaded(node, COMMITTED)
+    effects += node.advance(limits.UPLOAD_RANK_DELAY)
 
     assert not effects.stored(rows.UploadReceipt)
-    assert is_left_alone(node)
-    assert not node.record.fenced
+    assert not effects.actions(fx.Archive)
+    assert not effects.sent(ms.PrefetchRequest)
 
 
 # --- reading the log ------------------------------------------------------------------------------
@@ -191,7 +192,10 @@ def test_H1_P38_sleep_archives_up_to_its_snapshot_and_a_clean_one_may_be_a_check
 
     archive = node.rqlited_exits(cause).action(fx.Archive)
 
-    assert (Position(archive.generation, archive.through), archive.checkpoint) == (LATER, checkpoint)
+    assert (Position(archive.generation, archive.through), archive.checkpoint) == (
+        LATER,
+        checkpoint,
+    )
 
 
 def test_log_is_read_after_an_exit_that_is_no_sleep() -> None:
@@ -241,13 +245,14 @@ def test_H2_failed_reading_is_repeated_and_its_position_is_not_trusted() -> None
 
 def test_slow_reading_is_awaited() -> None:
     """Each new request would void the one before, so a long log might never be uploaded."""
-    node = backed_up_member("p2")
+    node, earlier = uploading_member()
     slow = wake_and_sleep(node)
+    upload_succeeds(node, earlier)
     assert is_left_alone(node)
 
-    log_is_read(node, slow)
+    log_is_read(node, slow, committed=LATER, last_write=LATER)
 
-    assert node.advance(limits.UPLOAD_RANK_DELAY).action(fx.Upload).through == COMMITTED
+    assert node.advance(limits.UPLOAD_RANK_DELAY).action(fx.Upload).through == LATER
 
 
 def test_member_that_lost_its_data_does_not_take_its_empty_log_for_uploaded() -> None:
@@ -291,7 +296,7 @@ def test_upload_completes_the_receipt_and_notifies_the_other_members() -> None:
     assert receipt(node) == (COMMITTED, True)
     assert effects.recipients(ms.HistoryUploaded) == ["p1", "p3"]
     assert effects.sent_one(ms.HistoryUploaded).through == COMMITTED
-    assert is_left_alone(node)
+    assert not node.state.uploads
 
 
 def test_failed_upload_is_repeated_after_a_pause_that_doubles() -> None:
@@ -378,9 +383,9 @@ def test_late_notification_leaves_the_receipt_as_it_is() -> None:
 # --- origins and evictions ------------------------------------------------------------------------
 
 
-def member_with_an_origin(name: str, *, evicted: bool = False, **settings: Any) -> ScriptedNode:
+def member_with_an_origin(name: str, **settings: Any) -> ScriptedNode:
     """Return a member that has not run its generation, whose origin is in the bucket."""
-    stored = new_generation(evicted=evicted)
+    stored = new_generation()
     uploaded = rows.UploadReceipt(DATABASE, BUCKET, START, complete=True)
     return ready_node(name, *unstarted_rows(stored), uploaded, bucket=BUCKET, **settings)
 

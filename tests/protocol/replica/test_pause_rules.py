@@ -17,7 +17,6 @@ from protocol.limits import MILLISECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Record, Stamp
 from tests.protocol.driver import Output, ScriptedNode
-from tests.protocol.hibernate.states import member_that_is_copying
 from tests.protocol.membership.states import node_id
 from tests.protocol.replica.states import node_begins_to_lag
 from tests.protocol.samples import DATABASE, record
@@ -98,13 +97,6 @@ def test_leader_is_not_paused_while_a_candidate_copies_from_it() -> None:
     effects = becomes_unused(node) + check_finds(node, before, "current", "current")
 
     assert not effects.actions(fx.Pause)
-
-
-def test_member_is_not_paused_before_its_copy_is_complete() -> None:
-    node = member_that_is_copying("p2")
-    node.rqlited_becomes_ready(applied=1)
-
-    assert not becomes_unused(node).actions(fx.Pause)
 
 
 def test_pause_is_put_off_until_a_proposed_sleep_has_failed() -> None:

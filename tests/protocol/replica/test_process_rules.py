@@ -12,6 +12,7 @@ a gateway worker that reads a hibernating database's file, and no start begins u
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -23,8 +24,9 @@ from protocol import inputs as ip
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import Record, Seal, Stamp, initial_record
+from protocol.wire.records import Record, Seal, Stamp, Version, initial_record
 from tests.protocol.driver import WORKER, ScriptedNode
+from tests.protocol.replica.states import new_generation, unstarted_rows
 from tests.protocol.samples import (
     DATABASE,
     EPOCH,
@@ -182,6 +184,45 @@ def test_second_replica_starts_as_a_non_voter() -> None:
     effects = node.receive(ms.JoinOrder(admitted, token, index=9), sender="p1")
 
     assert not effects.action(fx.Start).votes
+
+
+def test_start_names_the_other_members_as_its_sources() -> None:
+    """The runtime may kill or rebuild a replica only if there is another one."""
+    assert hibernating_member("p2").client_requests().action(fx.Start).sources == ("p1", "p3")
+
+
+@pytest.mark.parametrize(("host", "accepts"), [("hp2", True), ("hp1", False)])
+def test_P79_member_accepts_raft_connections_only_at_its_recorded_address(
+    host: str, accepts: bool
+) -> None:
+    """At another member's former address, it would get its own request for a vote."""
+    node = hibernating_member("p2", host=host)
+
+    effects = node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p5")
+
+    assert effects.action(fx.Start).accepts == accepts
+
+
+def test_P79_candidate_accepts_raft_connections_although_it_has_no_recorded_address() -> None:
+    """Its copy comes through them."""
+    node = candidate_about_to_request_a_copy()
+    token = node.advance(0).sent_one(ms.JoinRequest).token
+    admitted = record_that_admits_p2(join=3, members=("p1", "p2"), votes=False)
+
+    effects = node.receive(ms.JoinOrder(admitted, token, index=9), sender="p1")
+
+    assert effects.action(fx.Start).accepts
+
+
+def test_bootstrap_from_an_origin_waits_for_a_slot() -> None:
+    """It writes a whole database, unlike the bootstrap of an empty one."""
+    node = ready_node("p2", *unstarted_rows(new_generation()), max_databases=0)
+    active = evolve(new_generation(), phase="active", version=Version(2, EPOCH + 2, 0, "s1"))
+
+    effects = node.receive(ms.RecordUpdate(active), sender="p1")
+
+    assert node.replica.state == "waking"
+    assert not effects.actions(fx.Start)
 
 
 def test_P53_joining_member_stops_only_if_a_record_changes_its_join_stamp() -> None:
@@ -407,6 +448,19 @@ def test_deadline_that_passes_during_a_backoff_does_not_prolong_it() -> None:
 
     assert not node.advance(4 * limits.RESTART_BACKOFF - 1).actions(fx.Start)
     assert node.advance(1).actions(fx.Start)
+
+
+def test_start_of_an_active_database_gets_a_whole_deadline_after_a_long_time_in_the_queue() -> None:
+    """It would otherwise be taken for hung just after its spawn, and be queued again."""
+    node = sealed_member_with_a_reader(wake_deadline=DEADLINE)
+    node.receive(ms.RecordUpdate(record_from_p1(phase="active", epoch=EPOCH + 2)), sender="p1")
+    node.advance(limits.START_SHARE)
+
+    effects = node.step(ip.WorkerLeft, WORKER)
+
+    assert effects.actions(fx.Start)
+    assert not node.advance(DEADLINE - 1).actions(fx.Terminate)
+    assert node.advance(1).actions(fx.Terminate)
 
 
 def test_start_after_a_timeout_gets_two_deadlines() -> None:
@@ -844,6 +898,29 @@ def test_R8_drop_deletes_all_rows_of_the_replica() -> None:
     node.receive(ms.Dropped(DATABASE), sender="p1")
 
     assert not [key for key in node.store if key.endswith(DATABASE)]
+
+
+@pytest.mark.parametrize(
+    ("member_in_state", "log"),
+    [
+        (lambda: hibernating_member("p2"), "complete"),
+        (member_about_to_request_a_copy, "partial"),
+        (member_copying_up_to_index_9, "partial"),
+        (lambda: ready_node("p2", *unstarted_rows(new_generation())), "unstarted"),
+    ],
+    ids=["hibernating", "without data", "copying", "not bootstrapped"],
+)
+def test_R8_drop_reports_whether_the_log_has_all_that_the_member_has_acknowledged(
+    member_in_state: Callable[[], ScriptedNode], log: str
+) -> None:
+    """An undrop that took a partial log for a complete one could lose acknowledged writes."""
+    node = member_in_state()
+
+    effects = node.receive(ms.Dropped(DATABASE), sender="p1")
+    if effects.actions(fx.Terminate):
+        effects += node.rqlited_exits("stopped")
+
+    assert effects.action(fx.RemoveReplica).log == log
 
 
 def test_R8_drop_revokes_the_permit_to_read_the_sealed_copy() -> None:
