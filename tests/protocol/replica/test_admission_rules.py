@@ -65,7 +65,16 @@ def evicted(effects: Output) -> list[str]:
     ]
 
 
-# --- starts for clients of other nodes ------------------------------------------------------------
+# --- slots ----------------------------------------------------------------------------------------
+
+
+def test_client_of_a_full_node_evicts_a_database_of_another_application() -> None:
+    """Its own application has none that it could evict."""
+    node = member_of(FIRST, SECOND, other_app=FIRST, max_databases=1)
+    serve(node, FIRST)
+    node.advance(limits.LEAST_AWAKE)
+
+    assert evicted(node.client_requests("db2") + node.advance(0)) == [FIRST]
 
 
 def test_starts_that_other_nodes_have_admitted_have_a_limit_too() -> None:
@@ -136,6 +145,19 @@ def test_latest_stalled_wake_yields_its_slot_to_a_database_that_is_awake_elsewhe
 
     node.rqlited_exits("stopped", SECOND)
     assert node.advance(limits.RESTART_BACKOFF).action(fx.Start).incarnation == THIRD
+
+
+def test_wake_that_has_timed_out_before_keeps_its_slot() -> None:
+    """It may be replaying a long log, and would never get to its end."""
+    node = member_of(FIRST, SECOND, max_databases=1)
+    wake(node, FIRST)
+    node.advance(node.config.wake_deadline)
+    node.rqlited_exits("stopped")
+    assert wake(node, FIRST).actions(fx.Start)
+
+    others_serve(node, SECOND)
+
+    assert not terminated(node.advance(limits.START_SHARE + limits.ROOM_POLL))
 
 
 @pytest.mark.parametrize("are_active", [False, True])

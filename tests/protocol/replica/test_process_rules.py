@@ -614,6 +614,19 @@ def test_member_stops_requesting_a_copy_when_the_database_hibernates() -> None:
     assert (node.time_until("promise"), node.time_until("rebuild")) == (None, None)
 
 
+def test_P54_join_order_for_the_request_of_an_earlier_wake_is_ignored() -> None:
+    """Its index is out of date, so the member would take a partial copy for a complete one."""
+    node = member_about_to_request_a_copy()
+    earlier = node.advance(0).sent_one(ms.JoinRequest).token
+    node.receive(ms.RecordUpdate(record_from_p1(epoch=EPOCH + 3)), sender="p1")
+    node.receive(ms.WakeIntent(DATABASE, EPOCH + 3), sender="p5")
+    latest = node.advance(0).sent_one(ms.JoinRequest).token
+    admitted = record_that_admits_p2(join=3, epoch=EPOCH + 5)
+
+    assert not node.receive(ms.JoinOrder(admitted, earlier, index=9), sender="p1").actions(fx.Start)
+    assert node.receive(ms.JoinOrder(admitted, latest, index=12), sender="p1").actions(fx.Start)
+
+
 def test_member_that_requests_a_copy_of_an_active_database_gets_a_new_deadline() -> None:
     """The other members are awake, so their leader may still admit it."""
     node = member_about_to_request_a_copy(wake_deadline=DEADLINE)
@@ -731,6 +744,18 @@ def test_transient_start_failure_is_retried_while_the_client_waits(cause: str) -
     assert at_the_exit.logged == ["rqlited failed"]
     assert (at_the_exit.all_actions, at_the_exit.messages) == ([], [])
     assert after_the_backoff.actions(fx.Start)
+
+
+def test_rejection_of_an_earlier_wake_does_not_count_against_the_next() -> None:
+    """That member may have room again, so a majority can still start."""
+    node = waking_member("p2", wake_deadline=DEADLINE)
+    node.receive(ms.WakeRejected(DATABASE), sender="p1")
+    node.advance(DEADLINE)
+    node.rqlited_exits("stopped")
+    node.client_requests()
+
+    assert not node.receive(ms.WakeRejected(DATABASE), sender="p3").actions(fx.Answer)
+    assert node.receive(ms.WakeRejected(DATABASE), sender="p1").actions(fx.Answer)
 
 
 def test_first_crash_closes_the_gate_and_restarts_rqlited_at_once() -> None:
@@ -921,6 +946,21 @@ def test_R8_drop_reports_whether_the_log_has_all_that_the_member_has_acknowledge
         effects += node.rqlited_exits("stopped")
 
     assert effects.action(fx.RemoveReplica).log == log
+
+
+def test_P7_drop_cancels_the_wait_for_the_end_of_a_fenced_leaders_lease() -> None:
+    """The timer would otherwise expire for a replica that is gone, and crash the node."""
+    node = serving_member("p1")
+    follower = serving_member("p2")
+    request = node.step(ip.LeaseWanted, DATABASE).sent_one(ms.LeaseRequest)
+    node.receive(follower.receive(request, sender="p1").sent_one(ms.LeaseResponse), sender="p2")
+    node.receive(ms.RecordUpdate(new_generation()), sender="p3")
+    node.rqlited_exits("stopped")
+    assert node.time_until("vouched") is not None
+
+    node.receive(ms.Dropped(DATABASE), sender="p3")
+
+    assert node.time_until("vouched") is None
 
 
 def test_R8_drop_revokes_the_permit_to_read_the_sealed_copy() -> None:
