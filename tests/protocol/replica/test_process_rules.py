@@ -26,6 +26,7 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Record, Seal, Stamp, Version, initial_record
 from tests.protocol.driver import WORKER, ScriptedNode
+from tests.protocol.drop.states import fresh_prepare
 from tests.protocol.replica.states import new_generation, unstarted_rows
 from tests.protocol.samples import (
     DATABASE,
@@ -625,6 +626,16 @@ def test_P54_join_order_for_the_request_of_an_earlier_wake_is_ignored() -> None:
 
     assert not node.receive(ms.JoinOrder(admitted, earlier, index=9), sender="p1").actions(fx.Start)
     assert node.receive(ms.JoinOrder(admitted, latest, index=12), sender="p1").actions(fx.Start)
+
+
+def test_member_with_an_incomplete_copy_frees_its_slot_when_it_has_stopped() -> None:
+    """Otherwise the node would have one slot less for as long as the replica stays stopped."""
+    node = member_copying_up_to_index_9()
+    assert node.receive(fresh_prepare(node, EPOCH + 3), sender="p1").actions(fx.Terminate)
+
+    node.rqlited_exits("stopped")
+
+    assert node.state.load() == 0
 
 
 def test_member_that_requests_a_copy_of_an_active_database_gets_a_new_deadline() -> None:
