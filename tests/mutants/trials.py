@@ -1,8 +1,8 @@
 """Runs tests with one mutant at a time.
 
 pytest collects the tests once. They run once without a mutant, which shows in which of them each
-mutant would make a difference. Then each mutant gets a fork, which runs only those tests, the
-quickest first, until one fails. The parent runs no test, so no fork finds a result in a cache."""
+mutant would make a difference. Then each mutant gets a fork, which runs only those tests
+until one fails. The parent runs no test, so no fork finds a result in a cache."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ class Trials:
 
     def _runs_by_mutant(self) -> dict[int, list[_Run]]:
         """Run all tests, a file in each fork. Return the runs in which each mutant would have made
-        a difference, the quickest first."""
+        a difference, in the order in which to try them."""
         indices = range(len(self._items))
         files = [[*tests] for _, tests in groupby(indices, lambda test: self._items[test].path)]
         runs: dict[int, list[_Run]] = defaultdict(list)
@@ -139,7 +139,15 @@ class Trials:
                     self.failing.append(self._items[run.test].nodeid)
                 for number in run.differing if run.passed else ():
                     runs[number].append(run)
-        return {number: sorted(found, key=lambda run: run[:3]) for number, found in runs.items()}
+        return {
+            number: sorted(found, key=partial(self._rank, self._mutants[number]))
+            for number, found in runs.items()
+        }
+
+    def _rank(self, mutant: Mutant, run: _Run) -> tuple[bool, float]:
+        """Put the tests of the mutant's own folder first, and then the quickest."""
+        is_own = Path(mutant.path).parent.name in self._items[run.test].path.parts
+        return not is_own, run.cpu_seconds
 
     def _run(self, tests: list[int]) -> list[_Run]:
         items = [self._items[test] for test in tests]
