@@ -25,6 +25,7 @@ import trio.testing
 from runtime.common.machine import clock
 from runtime.node.history import replay
 from runtime.node.rqlited.supervisor import LONG_LOG
+from tests.simulation import host
 from tests.simulation.checks import DAY
 from tests.simulation.cluster import MACHINE, Cluster
 from tests.simulation.life import Life, Options
@@ -104,13 +105,13 @@ class Story:
     def _run(self) -> None:
         level = "debug" if self._show else "error"
         structlog.configure([self._log], structlog.make_filtering_bound_logger(level))
-        # trio has these two switches for Hypothesis, and pytest-trio uses them too.
-        trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING = True
-        trio._core._run._r.seed(self.options.seed)
         thresholds = gc.get_threshold()
         gc.set_threshold(50_000, 20, 50)
         try:
-            with patch.object(clock, "monotonic", self._clock.current_time):
+            with (
+                host.hidden(self.options.seed),
+                patch.object(clock, "monotonic", self._clock.current_time),
+            ):
                 trio.run(self._live, clock=self._clock)
         except BaseException as error:  # noqa: BLE001 (play raises it)
             self._outcomes.put(error)

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import subprocess
 import sys
+import threading
+import time
 from pathlib import Path
 
 import pytest
+import trio
 
+from runtime.common.machine import inotify, ports
 from runtime.gateway.database.leases import Leases
 from runtime.node.history import directory
 from tests.ablations.runtime import BUGS
@@ -65,3 +70,31 @@ def test_life_is_the_same_in_processes_with_other_hash_seeds() -> None:
         subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": seed}) for seed in "12"
     }
     assert len(verdicts) == 1
+
+
+def test_life_is_the_same_on_another_machine_and_beside_other_work(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A life that depends on any of this has other races in a long run than when it runs alone, so
+    its failure cannot be repeated."""
+    path = STORIES / "killed_replica_loses_old_writes.jsonl"
+    expected = play(path)
+
+    def run_trio_in_another_thread(kind: str, _line: str) -> None:
+        if kind == "step":
+            thread = threading.Thread(target=trio.run, args=(trio.lowlevel.checkpoint,))
+            thread.start()
+            thread.join()
+
+    # The machine is suspended for a second between any two readings of the time since its boot.
+    uptime = itertools.count(time.clock_gettime(time.CLOCK_BOOTTIME))
+    monkeypatch.setattr(time, "clock_gettime", lambda _clock: next(uptime))
+    other_cores = {0} if len(os.sched_getaffinity(0)) > 1 else {0, 1}
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _pid: other_cores)
+    full_disk = os.statvfs_result((4096, 4096, 1 << 20, 0, 0, 0, 0, 0, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _path: full_disk)
+    listdir = os.listdir
+    monkeypatch.setattr(os, "listdir", lambda path: listdir(path)[::-1])
+    monkeypatch.setattr(ports, "can_bind", lambda _host, _port: False)
+    monkeypatch.setattr(inotify, "_instance", lambda: -1)
+    assert play(path, run_trio_in_another_thread) == expected
