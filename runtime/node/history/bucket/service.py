@@ -701,6 +701,7 @@ class Bucket(Service):
             # Compact a journal object instead of copying it, because a reader that misses one
             # looks for its writes only in the segments.
             await thread(lambda: self._expire_again(self._prefix.compact([stored], self._erased)))
+            await self._save_stale()
             if because := self._prefix.unreadable.get(stored.name):
                 raise encryption.Damaged(because)
 
@@ -740,6 +741,7 @@ class Bucket(Service):
                     stored = Catalog()
                     await self._try("compaction", compact)
                     self._journal.changes.learn(stored)
+                await self._save_stale()
             live = self._node.live()
 
     def _expire_again(self, new: Iterable[Segment]) -> None:
@@ -755,6 +757,15 @@ class Bucket(Service):
                 # by a checkpoint.
                 if compaction.stale_head(left, cutoff) and history not in self._state.awake:
                     self._stale.add(history)
+
+    async def _save_stale(self) -> None:
+        """Save that the histories which need a new checkpoint in the bucket are overdue. No other
+        node knows of their expired writes, so a restart of this one would leave them for ever."""
+        if stale := self._stale & self._uploaded.keys():
+            for history in stale:
+                self._uploaded[history].expires = _OVERDUE
+            self._saved = False
+            await self._save()
 
     async def catalog(self, max_age: float) -> Catalog:
         """Return the bucket's catalog, including the changes in the journal. It is read again if
