@@ -30,7 +30,16 @@ def test_segment_is_parsed_back_from_its_file_name(segment: Segment) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["dropped.json", "../h.1.1.2.3.writes", "h/x.1.1.2.3.writes", "h.1.01.2.3.writes", ""]
+    "name",
+    [
+        "dropped.json",
+        "../h.1.1.2.3.writes",
+        "h/x.1.1.2.3.writes",
+        "h.1.01.2.3.writes",
+        "h.1.2.1.3.writes",
+        "h.1.1.1.3./x.1.1.0.link",
+        "",
+    ],
 )
 def test_malformed_segment_names_are_ignored(name: str) -> None:
     assert segments.parse_all([name]) == []

@@ -26,7 +26,7 @@ from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, rewriting
 from runtime.node.history.bucket.catalog import Catalog, Database
 from runtime.node.history.bucket.encryption import BucketError, Secret, WrongSecret
-from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.objects import Objects, Stored, Unavailable
 from runtime.node.history.bucket.prefix import Entry, Prefix, Range, Serial, lacking
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Damaged
@@ -163,6 +163,41 @@ def test_erasure_keeps_writes_of_other_databases_in_the_same_journal_object(
     prefix.compact(prefix.journal(), {ONE}, only=ONE)
     assert (stored(prefix, tmp_path), stored(prefix, tmp_path, TWO)) == ([], [2, 3, 4, 5])
     assert [entry.ranges for _, entry in prefix.batches(prefix.journal())] == [[writes(5, 6, TWO)]]
+
+
+def test_journal_is_compacted_without_hiding_a_gap_or_mixing_generations(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    """A segment across the gap would say that the missing entries had no writes."""
+    ranges = [writes(1, 5), writes(2, 3), writes(4, 6), writes(8, 9), writes(9, 11, generation=2)]
+    prefix.append("a", Entry(ranges))
+    new = prefix.compact(prefix.journal())
+    covered = [(segment.generation, segment.after, segment.through) for segment in new]
+    assert covered == [(1, 1, 6), (1, 8, 9), (2, 9, 11)]
+    assert stored(prefix, tmp_path) == [2, 3, 4, 5, 6, 9, 10, 11]
+
+
+@pytest.mark.parametrize("folder", ["journal", "catalog"])
+def test_object_that_cannot_be_downloaded_now_is_not_left_out(
+    prefix: Prefix, directory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str
+) -> None:
+    """Unlike a damaged or a replaced object, it has the only copy of its contents."""
+    prefix.update(Catalog({ONE: database("a")}))
+    prefix.append("a", Entry([writes(1, 3)]))
+    read = Objects.read
+
+    def read_while_unmounted(objects: Objects, listed: Stored) -> bytes:
+        if not listed.name.startswith(folder):
+            return read(objects, listed)
+        Path(directory).rename(tmp_path / "unmounted")
+        try:
+            return read(objects, listed)
+        finally:
+            (tmp_path / "unmounted").rename(directory)
+
+    monkeypatch.setattr(Objects, "read", read_while_unmounted)
+    with pytest.raises(Unavailable, match="not a directory"):
+        survey(prefix, tmp_path)
 
 
 def checkpoint(index: int, own: str, parent: str = "", history: str = ONE) -> Segment:
