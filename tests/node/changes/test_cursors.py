@@ -87,6 +87,15 @@ async def test_cursor_is_reset_if_no_member_has_its_writes(cluster: Cluster) -> 
         await read(cluster, repair(cluster), 8, counted=10)
 
 
+async def test_cursor_is_reset_by_a_restore_to_an_earlier_batch(cluster: Cluster) -> None:
+    """The reader has rows that the database no longer has, although no new batch has arrived."""
+    cluster.places["a"].archive(1, 9)
+    restored = evolve(REPAIRED, origin=Origin(ID, Position(1, 4)))
+    cluster.places["a"].own.begin(restored)
+    with pytest.raises(Gap):
+        await read(cluster, cluster.publish(generation=restored), 8, counted=5)
+
+
 async def test_writes_that_only_the_bucket_still_has_do_not_reset_a_cursor(
     cluster: Cluster,
 ) -> None:

@@ -6,24 +6,27 @@ from __future__ import annotations
 from contextlib import suppress
 
 import pytest
+from attrs import astuple, evolve
 
-from protocol.wire.records import Record
+from protocol.wire.records import Record, Seal
 from runtime.common.machine.directories import Directories
+from runtime.common.machine.file_stat import FileStat
 from runtime.node.changes.log import Cursor, Logs, Page
 from runtime.node.history.errors import Gap, Unavailable
+from runtime.node.rqlited import sealed_files
 from tests.node.history.disk import at_each_call
 from tests.node.history.places import ID, Cluster, cluster, damage
-from tests.node.history.replicas import archive, checkpoint, in_this_thread, stopped_replica
+from tests.node.history.replicas import archive, checkpoint, in_this_thread, state, stopped_replica
 
 __all__ = ["cluster", "in_this_thread"]
 
 FIRST = Cursor(ID, 1, 1, 0)
 
 
-def hibernate(cluster: Cluster, *cuts: int) -> Record:
-    """Give both members a segment between each two of these indexes, and a snapshot at the last.
+def hibernate(cluster: Cluster, *cuts: int, members: str = "ab") -> Record:
+    """Give the members a segment between each two of these indexes, and a snapshot at the last.
     Return the record, whose version is higher for a later index."""
-    for peer in "ab":
+    for peer in members:
         archive(cluster.places[peer].own, *cuts)
         stopped_replica(cluster.directory / peer, snapshot=cuts[-1], log=[])
     version = cluster.publish().version._replace(sequence=cuts[-1])
@@ -48,22 +51,31 @@ async def test_small_pages_deliver_each_batch_once(cluster: Cluster) -> None:
     assert [page.more for page in pages[1:]] == [True, True, True, False, False]
 
 
-async def test_count_is_read_again_after_the_database_has_been_awake(cluster: Cluster) -> None:
+def sealed_at_3(cluster: Cluster) -> Record:
+    """Give the member ``a`` a sealed file, from which it counts the batches."""
     record = hibernate(cluster, 1, 3)
+    files = Directories(cluster.directory / "a").replica("shop_users", ID)
+    files.database.write_bytes(state(3).file)
+    sealed_files.store(files, sealed_files.Kept(Seal(1, 3), astuple(FileStat.of(files.database))))
+    return evolve(record, seal=Seal(1, 3))
+
+
+async def test_page_has_the_writes_of_a_wake_that_this_member_has_missed(cluster: Cluster) -> None:
+    """Both its cached count and its sealed file are those of the earlier hibernation."""
     logs = logs_of(cluster)
-    cursor = (await logs.present(record)).cursor
-    page = await logs.after(hibernate(cluster, 3, 4), cursor)
-    assert positions(page) == ["1.4"]
+    cursor = (await logs.present(sealed_at_3(cluster))).cursor
+    record = evolve(hibernate(cluster, 3, 4, members="b"), seal=Seal(2, 4))
+    assert positions(await logs.after(record, cursor)) == ["1.4"]
 
 
-async def test_new_cursor_lies_after_the_writes_of_a_wake_that_this_member_has_missed(
+async def test_new_cursor_lies_after_the_writes_of_a_wake_that_this_member_does_not_know_of(
     cluster: Cluster,
 ) -> None:
     """An earlier cursor would show its reader rows that were deleted before it began to follow."""
-    record = hibernate(cluster, 1, 3)
     logs = logs_of(cluster)
+    record = sealed_at_3(cluster)
     await logs.present(record)
-    hibernate(cluster, 3, 4)
+    hibernate(cluster, 3, 4, members="b")
     assert (await logs.present(record)).cursor == Cursor(ID, 1, 4, 3)
 
 

@@ -3,13 +3,19 @@ log and the snapshot meanwhile. A snapshot is also checked against history after
 
 from __future__ import annotations
 
+import os
 import shutil
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+import trio
 
+from protocol.state.replica import Replica
 from protocol.wire.records import Position
+from runtime.common.machine.directories import Directories
 from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages import boltdb
 from runtime.common.pages.layout import PAGE, STATE_ROOT
@@ -17,8 +23,9 @@ from runtime.common.pages.log_check import LacksWrites, snapshot_anchor
 from runtime.node.history.comparison import compare
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Gap, HistoryError
+from runtime.node.history.remnants import Remnants
 from runtime.node.rqlited.verification import Diverged, store_witness
-from tests.node.history.disk import at_each_call
+from tests.node.history.disk import Disk, at_each_call
 from tests.node.history.places import ID, Cluster, any_room, cluster, damage, upto
 from tests.node.history.replicas import (
     archive,
@@ -206,13 +213,15 @@ def test_gap_in_old_history_does_not_prevent_the_comparison(
         compare(history, files, 1, any_room(tmp_path), lambda: None)
 
 
+@pytest.mark.parametrize("was_verified_earlier", [False, True])
 def test_checkpoint_of_a_snapshot_that_lacks_writes_does_not_vouch_for_it(
-    tmp_path: Path, history: History
+    tmp_path: Path, history: History, was_verified_earlier: bool
 ) -> None:
     """History would rebuild the same wrong contents, so it cannot replace the snapshot either."""
     archive(history, 2, 5)
     files = stopped_replica(tmp_path, snapshot=4, log=[])
-    store_witness(files, snapshot_anchor(files))
+    if was_verified_earlier:
+        store_witness(files, snapshot_anchor(files))
     history.store(store_snapshot(files, 5, snapshot_with("old")), Position(1, 5), 1)
     with pytest.raises(Diverged, match=r"at 1\.5"):
         compare(history, files, 1, any_room(tmp_path), lambda: None)
@@ -239,5 +248,50 @@ async def test_torn_snapshot_is_not_accepted_whichever_call_of_the_comparison_fa
     files = stopped_replica(cluster.directory / "a", snapshot=4, log=[])
     store_snapshot(files, 5, snapshot_with("torn"))
     for disk in at_each_call(cluster.directory):
-        with disk.watching(), pytest.raises((OSError, LacksWrites)):
+        with disk.watching(), pytest.raises((OSError, LacksWrites)) as raised:
             await a.histories.archiver.compare(files)
+        assert disk.struck or raised.type is LacksWrites
+
+
+async def test_history_is_durable_before_a_snapshot_may_truncate_the_log(cluster: Cluster) -> None:
+    """An idle segment is not synced when it is created, and only the log could replace it."""
+    a = cluster.places["a"]
+    archive(a.own, 1, 4)
+    files = stopped_replica(cluster.directory / "a", snapshot=4, log=[])
+    store_log(files, [entry(5, command=STRONG_READ)])
+    with (disk := Disk(cluster.directory)).watching():
+        a.own.archive(files, 1, 5)
+        await a.histories.archiver.before_snapshot(SimpleNamespace(files=files, quiet=True), 0)
+    assert not disk.at_risk
+
+
+async def test_history_is_durable_before_a_hibernating_log_is_compacted(
+    cluster: Cluster, autojump_clock: object
+) -> None:
+    a = cluster.places["a"]
+    archive(a.own, 1, 4)
+    files = stopped_replica(cluster.directory / "a", snapshot=5, log=[])
+    store_snapshot(files, 6, state(4).file)
+    store_log(files, [entry(4), *(entry(index, command=STRONG_READ) for index in (5, 6))])
+    os.utime(files.marker, (1, 1))  # The log has not been compacted since then.
+
+    async def while_stopped(_incarnation: str, work: Callable[[], None]) -> bool:
+        work()
+        scope.cancel()
+        return True
+
+    replicas = {ID: Replica(cluster.publish(), "hibernating", epochs=None)}
+    node_state = SimpleNamespace(syncing=False, replicas=replicas)
+    remnants = Remnants(
+        SimpleNamespace(state=node_state, coordinates=lambda _: False),
+        Directories(cluster.directory / "a"),
+        SimpleNamespace(run_of=lambda _: None, while_stopped=while_stopped),
+        a.histories.archiver,
+        submit=None,
+        keep_s=3600,
+        key_ttl_s=3600,
+    )
+    with (disk := Disk(cluster.directory)).watching(), trio.move_on_after(3600) as scope:
+        a.own.archive(files, 1, 6)
+        await remnants.run()
+    assert not disk.unsynced_at_removal("raft.db")

@@ -16,7 +16,8 @@ from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.common.sql import batch
 from runtime.node.history import replay
 from runtime.node.history import segment as segments
-from runtime.node.history.directory import History
+from runtime.node.history.compaction import GROWTH
+from runtime.node.history.directory import DAMAGED, History
 from runtime.node.history.errors import Damaged, Gap, ReplayFailed
 from runtime.node.history.segment import Segment
 from tests.node.history.disk import at_each_call
@@ -143,6 +144,17 @@ async def test_origin_of_a_proposed_restore_does_not_expire(cluster: Cluster) ->
     a.own.begin(Generation(2, Origin(ID, end.position), 5, end))
     await a.histories.retention.sweep()
     assert rows_at(a.own, 3) == upto(3)
+
+
+async def test_merge_keeps_its_sources_if_the_disk_has_damaged_its_result(cluster: Cluster) -> None:
+    a = cluster.places["a"]
+    archive(a.own, *range(1, 9))
+    a.histories.archiver.growth.listed(ID, GROWTH)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(segments, "sync_file", damage)
+        await a.histories.retention.compact()
+    assert any(a.own.path.glob(f"*{DAMAGED}"))
+    assert rows_at(a.own, 8) == upto(8)
 
 
 @pytest.mark.slow
