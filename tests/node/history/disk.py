@@ -7,6 +7,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import threading
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -40,6 +41,7 @@ class Disk(SyncTrace):
         super().__init__(root)
         self._remaining = nth
         self._fault = fault
+        self._lock = threading.RLock()
         self.struck = ""
 
     @property
@@ -63,15 +65,16 @@ class Disk(SyncTrace):
             path = _path_of(arguments[0], options.get("dir_fd"))
             if not path.is_relative_to(self._root):
                 return function(*arguments, **options)
-            self._remaining -= 1
-            if self._remaining == 0:
-                self.struck = f"{name} {path}"
-                self._fault()
-            result = function(*arguments, **options)
-            if name not in _READING and (name != "open" or arguments[1] & os.O_CREAT):
-                target = Path(arguments[1]) if name in ("link", "rename", "replace") else path
-                paths = (path.relative_to(self._root), target.relative_to(self._root))
-                self._apply(name.replace("replace", "rename"), *paths)
+            with self._lock:
+                self._remaining -= 1
+                if self._remaining == 0:
+                    self.struck = f"{name} {path}"
+                    self._fault()
+                result = function(*arguments, **options)
+                if name not in _READING and (name != "open" or arguments[1] & os.O_CREAT):
+                    target = Path(arguments[1]) if name in ("link", "rename", "replace") else path
+                    paths = (path.relative_to(self._root), target.relative_to(self._root))
+                    self._apply(name.replace("replace", "rename"), *paths)
             return result
 
         return call
