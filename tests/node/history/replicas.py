@@ -58,7 +58,7 @@ def next_state(file: bytes, row: int) -> State:
         with replica_with_sandbox(path) as (replica, sandbox):
             insert = request("CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({row})")
             changes = sandbox.prepare(insert).changes
-            statements = batch.Batch([{"request": "r"}], changes).statements(replica.position)
+            statements = batch.Batch([{"request": "r"}], changes).statements(replica.writer_state)
             assert replica.apply(statements)
         return State(batch.encoded(batch.dated(statements, RECENT + row)), path.read_bytes())
 

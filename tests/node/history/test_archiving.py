@@ -24,7 +24,7 @@ from runtime.node.history.comparison import compare
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Gap, HistoryError
 from runtime.node.history.remnants import Remnants
-from runtime.node.rqlited.verification import Diverged, store_witness
+from runtime.node.rqlited.verification import Diverged, mark_verified
 from tests.node.history.disk import Disk, at_each_call
 from tests.node.history.places import ID, Cluster, any_room, cluster, damage, upto
 from tests.node.history.replicas import (
@@ -221,7 +221,7 @@ def test_checkpoint_of_a_snapshot_that_lacks_writes_does_not_vouch_for_it(
     archive(history, 2, 5)
     files = stopped_replica(tmp_path, snapshot=4, log=[])
     if was_verified_earlier:
-        store_witness(files, snapshot_anchor(files))
+        mark_verified(files, snapshot_anchor(files))
     history.store(store_snapshot(files, 5, snapshot_with("old")), Position(1, 5), 1)
     with pytest.raises(Diverged, match=r"at 1\.5"):
         compare(history, files, 1, any_room(tmp_path), lambda: None)
