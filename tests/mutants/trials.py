@@ -27,6 +27,8 @@ from tests.mutants.mutations import SWITCHES, Mutant
 
 _MEMORY_BYTES: Final = 8 << 30
 """The limit of a fork's memory, so that a mutant which allocates without end harms nobody."""
+_OWN_WEIGHT: Final = 20
+"""A test of a mutant's own folder is taken to be this many times as likely to catch it."""
 _SLOWER: Final = 5
 _SPARE_CPU_S: Final = 2.0
 _SPARE_S: Final = 20.0
@@ -144,10 +146,10 @@ class Trials:
             for number, found in runs.items()
         }
 
-    def _rank(self, mutant: Mutant, run: _Run) -> tuple[bool, float]:
-        """Put the tests of the mutant's own folder first, and then the quickest."""
+    def _rank(self, mutant: Mutant, run: _Run) -> float:
+        """Put the quickest tests first, and prefer those of the mutant's own folder."""
         is_own = Path(mutant.path).parent.name in self._items[run.test].path.parts
-        return not is_own, run.cpu_seconds
+        return run.cpu_seconds / (_OWN_WEIGHT if is_own else 1)
 
     def _run(self, tests: list[int]) -> list[_Run]:
         items = [self._items[test] for test in tests]
