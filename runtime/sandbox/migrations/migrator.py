@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from typing import Any, Final
 
@@ -27,7 +27,7 @@ from runtime.common.sql.lexer import quoted
 from runtime.common.sql.plans import Migration, Plan, numbered
 from runtime.sandbox.migrations import tool_tables
 from runtime.sandbox.migrations.standing import Schema, Standing, schema_of, standing_of
-from runtime.sandbox.session import pragmas
+from runtime.sandbox.session import pragmas, quoted_names
 from runtime.sandbox.session.changed_rows import ChangedRows
 from runtime.sandbox.session.errors import Aborted, Failed, failed
 from runtime.sandbox.session.migration_record import MigrationRecord
@@ -146,9 +146,11 @@ class Migrator:
                 # database has no columns that somebody has added by hand.
                 drops = not is_new and "drop" in map(lexer.verb, migration.statements)
                 before = self.schema(plan) if drops else {}
-                self._migrate(
-                    migration, may_have_strings, is_in_baseline=migration.name in in_baseline
-                )
+                is_pushed = migration.name in self.pushed
+                with self._no_new_strings() if is_pushed else nullcontext():
+                    self._migrate(
+                        migration, may_have_strings, is_in_baseline=migration.name in in_baseline
+                    )
                 if drops:
                     self._check_columns(
                         plan, [name for name in plan.names if name in applied], before
@@ -168,6 +170,17 @@ class Migrator:
             self._run("COMMIT")
         finally:
             self._reset()
+
+    @contextmanager
+    def _no_new_strings(self) -> Generator[None]:
+        """Raise :class:`Failed` if the enclosed statements make a view or a trigger read a name in
+        double quotes as a string, as by rebuilding another table without that column."""
+        before = quoted_names.stored_strings(self._db)
+        yield
+        for string, definition in quoted_names.stored_strings(self._db).items():
+            if string not in before:
+                detail = f"{quoted_names.NO_COLUMN}{string}, which is needed by the {definition}"
+                raise Failed("sql-error", detail, "SQLITE_ERROR")
 
     def _value(self, sql: str, *args: Any) -> Any:
         rows = self._db.execute(sql, args).fetchall()
@@ -216,12 +229,14 @@ class Migrator:
             with self._explained(n, sql), self._stub_functions(sql if is_in_baseline else ""):
                 try:
                     with_keys = self._run_statement(sql, keys_setting)
-                except MissingColumn:
+                except MissingColumn as missing:
                     if not may_have_strings(migration.name, n):
                         raise
                     self._with_strings.add((migration.name, n))
                     with self._allowing_strings():
                         with_keys = self._run_statement(sql, keys_setting)
+                    if quoted_names.copies_into_itself(sql, missing) and self._db.changes():
+                        raise
             missed_tables |= with_keys - self._changed.tables
             if verb in ("delete", "update"):  # The migration changes those tables itself.
                 missed_tables -= self._changed.tables

@@ -16,6 +16,7 @@ See ``specs/design/writes.md#names-in-double-quotes``.
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Final
 
 import apsw
@@ -35,10 +36,14 @@ class _Log:
 
     strings = 0
     """How often SQLite may have read a name as a string, in any connection."""
+    messages: list[str] | None = None
+    """While this is a list, it collects those warnings."""
 
     def receive(self, _code: int, message: str) -> None:
         if message.startswith(_WARNINGS):
             self.strings += 1
+            if self.messages is not None:
+                self.messages.append(message)
 
 
 LOG: Final = _Log()
@@ -82,6 +87,16 @@ def explained(error: Failed, sql: str) -> Failed:
             detail = f"{NO_COLUMN}{sql[start:end]} - {advice}"
             return MissingColumn("sql-error", detail, "SQLITE_ERROR")
     return error
+
+
+def copies_into_itself(sql: str, missing: MissingColumn) -> bool:
+    """Return whether ``sql`` is an INSERT … SELECT that also lists the missing column among its
+    targets, as in the rebuild of a table. Nobody means a string by that name."""
+    tokens = [*lexer.tokens(sql)]
+    targets = [*takewhile(lambda token: token.lower() != "select", tokens)]
+    if lexer.verb(sql) != "insert" or len(targets) == len(tokens):
+        return False
+    return any(str(missing).startswith(f"{NO_COLUMN}{quoted(unquoted(name))} ") for name in targets)
 
 
 def _compile(db: Any, sql: str) -> None:
@@ -141,3 +156,20 @@ def compile_use(db: Any, definition: str) -> None:
                 _compile(db, f"UPDATE {table} SET {assignments}")
     except apsw.Error as error:
         raise failed(error) from None
+
+
+def stored_strings(db: Any) -> dict[str, str]:
+    """Return the names, in their double quotes, that SQLite reads as strings when it uses the views
+    and triggers of a database. Each is mapped to a definition whose use needs it, such as ``view
+    adults``. Raises apsw.Error."""
+    strings: dict[str, str] = {}
+    definitions = "SELECT type, name, sql FROM main.sqlite_schema WHERE type IN ('view', 'trigger')"
+    for kind, name, sql in db.execute(definitions).fetchall():
+        messages = LOG.messages = []
+        try:
+            with suppress(Failed):  # A definition that cannot be used gives no wrong rows.
+                compile_use(db, sql)
+                strings |= {message.partition(": ")[2]: f"{kind} {name}" for message in messages}
+        finally:
+            LOG.messages = None
+    return strings

@@ -315,6 +315,46 @@ def test_stored_migration_fails_on_a_database_that_lacks_its_column(file: Path) 
     assert 'no such column: "cents"' in rejected(file, plan)
 
 
+def test_stored_migration_does_not_fill_a_column_with_its_name(file: Path) -> None:
+    rebuild = (
+        'CREATE TABLE new (id, nick); INSERT INTO new (id, `nick`) SELECT id, "nick" FROM users'
+    )
+    plan = numbered(TABLES, rebuild)
+    assert ran(file.with_name("without rows"), plan) == 2
+    ran(file, plan, 1)
+    script(file, ROWS)
+    assert 'no such column: "nick"' in rejected(file, plan)
+    assert ran(file, numbered(TABLES, rebuild.replace('"nick"', '"anonymous"'))) == 1
+
+
+SWEEP = """CREATE TRIGGER sweep AFTER INSERT ON orders BEGIN
+    DELETE FROM "users" WHERE "email" NOT NULL; END"""
+
+
+@pytest.mark.parametrize(
+    ("pushed", "message"),
+    [
+        (
+            "DROP TABLE users; CREATE TABLE users (id PRIMARY KEY)",
+            '"email", which is needed by the trigger sweep',
+        ),
+        (
+            'CREATE VIEW later AS SELECT "total" FROM sums; CREATE TABLE sums (id)',
+            '"total", which is needed by the view later',
+        ),
+        ("DROP TABLE users; CREATE TABLE users (id PRIMARY KEY, email)", ""),
+    ],
+)
+def test_push_is_rejected_if_it_turns_a_name_of_a_stored_definition_into_a_string(
+    pushed: str, message: str
+) -> None:
+    old_string = 'CREATE VIEW roles AS SELECT "user" FROM orders'
+    plan = numbered(f"{TABLES}; {SWEEP}; {old_string}", pushed)
+    finding = Rehearsal(Task(plan, runs=True, pushed=plan.names[1:]), LIMITS).run("", [])
+    assert finding.error.partition("no such column: ")[2] == message
+    assert bool(finding.error) == bool(message)
+
+
 def test_client_does_not_get_the_cached_statement_of_a_stored_migration(file: Path) -> None:
     update = 'UPDATE users SET email = "hidden"'
     plan = numbered(TABLES, update)
