@@ -229,6 +229,20 @@ def test_interrupted_script_runs_no_statement_twice(shop: Shop) -> None:
     assert len(shop.rows()) == len({*shop.rows()})
 
 
+def test_interrupted_stream_skips_no_page(shop: Shop) -> None:
+    count = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 6) SELECT x FROM c"
+    for point in itertools.count():
+        with shop.database.stream(count, page=3) as stream:
+            rows = [next(stream) for _ in range(3)]
+            injection = Injection(point, lines=True, only="receive")
+            with injection:
+                rows.append(next(stream))
+            with suppress(torpor.TorporError):
+                assert len([*rows, *stream]) == 6, injection.place
+        if not injection.place:
+            break
+
+
 def test_interrupted_cursor_never_ends_early_without_an_error(shop: Shop) -> None:
     count = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 10001) SELECT x FROM c"
     with closing(dbapi.connect(shop.url)) as connection:

@@ -199,6 +199,10 @@ def error_of(problem: Problem) -> TorporError:
     return Unavailable(problem) if status in (502, 503) else ServerFailed(problem)
 
 
+def interrupted_query_error() -> TorporError:
+    return TorporError(Problem("broken", "the query was interrupted: run it again"))
+
+
 def inherited_query_error() -> Conflict:
     """Return the error for a forked child that goes on reading the rows of its parent's query."""
     return Conflict(Problem("transaction-gone", "the query belongs to the parent process"))

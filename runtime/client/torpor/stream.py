@@ -7,7 +7,7 @@ from collections import deque
 
 from torpor import calls
 from torpor.calls import Call, Consistency, SessionStep, Statement
-from torpor.errors import error_of, inherited_query_error
+from torpor.errors import error_of, inherited_query_error, interrupted_query_error
 from torpor.sql_text import Kind, split
 from torpor.values import Arguments, Row, Rows
 
@@ -31,6 +31,8 @@ class Pages:
         self._last: SessionStep | None = None
         self._number = 1
         self._closed = False
+        self._is_receiving = False
+        """Whether a page is being added. If this stays set, an exception has interrupted that."""
         self._next = self._call([(sql, args)], close=False)
         self._pid = 0
         """The id of the process that has run the query, and so owns the server's cursor."""
@@ -41,6 +43,8 @@ class Pages:
         last = self._last
         if last is not None and last.error is not None:
             raise error_of(last.error)
+        if self._is_receiving and not self._closed:
+            raise interrupted_query_error()
         if self._closed or (last is not None and not last.more):
             return None
         if last is not None and self._pid != os.getpid():
@@ -50,6 +54,7 @@ class Pages:
     def receive(self, step: SessionStep) -> None:
         """Add the page in the response to :attr:`rows`. Raises :class:`~torpor.errors.TorporError`
         if the query has failed."""
+        self._is_receiving = True
         if self._last is None and step.results and isinstance(first := step.results[0], Rows):
             self.columns = first.columns
             self.types = first.types
@@ -60,6 +65,7 @@ class Pages:
         if step.error is not None:
             raise error_of(step.error)
         self.rows.extend(step.rows)
+        self._is_receiving = False
 
     def close(self) -> Call[SessionStep] | None:
         """Discard the unread rows. Return the call that frees the server's cursor, or None if no
