@@ -271,7 +271,7 @@ class Queues:
                     call.caller.check()  # A restore may take minutes, and outlive its key.
             self._send(abandoned)
 
-        watch = asyncio.create_task(notify_when_cancelled()) if operation.changes else None
+        watch = None if operation.waits else asyncio.create_task(notify_when_cancelled())
         try:
             return (await self._request_from_node(order, call.deadline)).body
         except ApiError as problem:

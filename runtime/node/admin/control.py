@@ -20,6 +20,7 @@ import contextlib
 import json
 import math
 import os
+import select
 import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
@@ -43,6 +44,7 @@ LINE: Final = max(operation.body_bytes for operation in OPERATIONS.values())
 CONNECTIONS: Final = 32
 READ_S: Final = 30.0
 """Seconds within which a client of the control socket must have sent its whole request."""
+_HANGUP_POLL_S: Final = 0.25
 _AUDITED_S: Final = 2.0
 """Seconds for which a response waits until its entry in the audit log has reached the disk."""
 
@@ -93,12 +95,13 @@ class Control:
             slots = trio.CapacityLimiter(CONNECTIONS)
 
             async def serve_connection(stream: trio.SocketStream) -> None:
-                async with slots, stream:
+                async with slots, stream, trio.open_nursery() as watchers:
                     with (
                         trio.move_on_after(READ_S) as scope,
                         contextlib.suppress(trio.BrokenResourceError),
                     ):
-                        await stream.send_all(await self._reply(stream, scope) + b"\n")
+                        await stream.send_all(await self._reply(stream, scope, watchers) + b"\n")
+                    watchers.cancel_scope.cancel()
 
             listener = trio.SocketListener(trio.socket.from_stdlib_socket(server))
             async with trio.open_nursery() as nursery:
@@ -110,7 +113,9 @@ class Control:
             server.close()
             path.unlink(missing_ok=True)
 
-    async def _reply(self, stream: trio.SocketStream, scope: trio.CancelScope) -> bytes:
+    async def _reply(
+        self, stream: trio.SocketStream, scope: trio.CancelScope, watchers: trio.Nursery
+    ) -> bytes:
         try:
             fields = await _read_request(stream)
             operation_name = fields.pop("do", None)
@@ -123,7 +128,9 @@ class Control:
                 )
             scope.deadline = trio.current_time() + operation.timeout_s
             sent_at = sent_at if isinstance(sent_at, float) else 0.0
-            answer = await self._perform(operation, fields, Request(OPERATOR, "", sent_at))
+            request = Request(OPERATOR, "", sent_at)
+            watchers.start_soon(_abandon_at_hangup, stream, request)
+            answer = await self._perform(operation, fields, request)
             if isinstance(answer, Page):
                 return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
             return json.dumps({"ok": answer}, default=_struct_to_json).encode()
@@ -142,7 +149,7 @@ class Control:
             self._frames[0].send_nowait(frame)
         elif isinstance(frame, frames.Abandoned):
             if pending := self._pending.get(frame.request):
-                pending.request.is_abandoned = True
+                pending.request.abandon()
                 if pending.operation.waits:  # Unlike a change, a long poll can end at any point.
                     pending.scope.cancel()
         else:
@@ -236,6 +243,16 @@ class Control:
         request.audited = database_fields | request.audited
         request.idempotency_key = target.idempotency_key
         request.resolved = self._node.record(target.app, name, target.incarnation)
+
+
+async def _abandon_at_hangup(stream: trio.SocketStream, request: Request) -> None:
+    """Abandon the request once its client has closed the socket. The end of the stream would not
+    show that, because a client may shut down only its own direction."""
+    hangups = select.poll()
+    hangups.register(stream.socket.fileno(), select.POLLHUP)
+    while not hangups.poll(0):  # noqa: ASYNC110 (trio cannot wait for this event)
+        await trio.sleep(_HANGUP_POLL_S)
+    request.abandon()
 
 
 def _validated(fields: Mapping[str, Any], kind: type[A]) -> A:

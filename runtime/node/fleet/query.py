@@ -81,7 +81,8 @@ class FleetQuery(Service):
             : bisect_right(records, arguments.cursor, key=lambda record: record.creation.name)
         ]
 
-        items = await self._page(arguments, records[: arguments.limit])
+        with request.while_wanted():
+            items = await self._page(arguments, records[: arguments.limit])
         cursor = items[-1].database if len(items) < len(records) else None
         return operations.Results(items, len(records), cursor)
 

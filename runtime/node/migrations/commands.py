@@ -34,7 +34,7 @@ from runtime.node.migrations.rollouts import AT_A_TIME, databases
 from runtime.node.migrations.stops import Stops
 from runtime.node.migrations.store import Sets, SetStore
 from runtime.node.scans.scanner import COMMITTING, SandboxEnded, Scanner
-from runtime.node.services.service import Service, handles
+from runtime.node.services.service import Request, Service, handles
 
 LISTED: Final = 100
 """The maximum number of databases in each list of a response, such as the list of failures."""
@@ -67,14 +67,18 @@ class Migrations(Service):
         self._scanner = scanner
 
     @handles(operations.CHECK)
-    async def check(self, arguments: operations.CheckMigrations) -> Rehearsal:
+    async def check(self, arguments: operations.CheckMigrations, request: Request) -> Rehearsal:
         folder = await self._parse_folder(arguments)
         pushed = await self._prepare_push(arguments, folder)
-        rehearsal, _ = await self._rehearse(arguments, pushed(self._stored(arguments)).plan, folder)
+        plan = pushed(self._stored(arguments)).plan
+        with request.while_wanted():
+            rehearsal, _ = await self._rehearse(arguments, plan, folder)
         return rehearsal
 
     @handles(operations.PUSH)
-    async def push(self, arguments: operations.PushMigrations) -> operations.Pushed:
+    async def push(
+        self, arguments: operations.PushMigrations, request: Request
+    ) -> operations.Pushed:
         """Try a folder's migrations on all databases without changing them (a rehearsal), and store
         them in their set, which starts the rollout. A deployment pushes its folder every time, so
         the rehearsal is skipped if nothing is new and no rollout is under way."""
@@ -100,7 +104,8 @@ class Migrations(Service):
         )
         slow: dict[str, int] = {}
         if new.state == "rolling" or not is_same:
-            rehearsal, slow = await self._rehearse(arguments, new.plan, folder)
+            with request.while_wanted():
+                rehearsal, slow = await self._rehearse(arguments, new.plan, folder)
             if rehearsal.new_database or (rehearsal.failed and not arguments.force):
                 raise Rejected(_rehearsal_error(rehearsal), "migration-failed")
         stored = await self._store.change(
@@ -236,7 +241,7 @@ class Migrations(Service):
         return rehearsal, slow
 
     @handles(operations.CHECK_IMPORT)
-    async def check_import(self, arguments: operations.CheckImport) -> None:
+    async def check_import(self, arguments: operations.CheckImport, request: Request) -> None:
         """Reject the import of a file to which the migrations of its database's set cannot be
         applied. They are tried on the file, and their changes are discarded.
 
@@ -252,7 +257,8 @@ class Migrations(Service):
         if migration_set.plan.baseline and database.name not in migration_set.plan.baselines:
             tasks.insert(0, Task(replace(migration_set.plan, baseline=""), runs=False))
         for task in tasks:
-            finding = await self._scanner.of_file(database, file, task)
+            with request.while_wanted():
+                finding = await self._scanner.of_file(database, file, task)
             if finding.error and finding.recorded < migration_set.plan.last:
                 raise Rejected(
                     f"nothing was imported, because the migrations of "
@@ -262,7 +268,7 @@ class Migrations(Service):
                 )
 
     @handles(operations.BASELINE)
-    async def baseline(self, arguments: operations.SetBaseline) -> Changed:
+    async def baseline(self, arguments: operations.SetBaseline, request: Request) -> Changed:
         """Record which migration one database counts as having already (its *baseline*). If the
         database exists, the later migrations are first tried on it, and the request is rejected if
         they fail."""
@@ -287,7 +293,9 @@ class Migrations(Service):
         records = [
             record for record in self._databases(of_set) if record.creation.name == arguments.name
         ]
-        report = await self._scanner.run(records, Task(plan, runs=True, seconds=self._timeout_s))
+        task = Task(plan, runs=True, seconds=self._timeout_s)
+        with request.while_wanted():
+            report = await self._scanner.run(records, task)
         for finding in report.databases:
             if finding.error:
                 raise Rejected(f"nothing was changed: {label}: {finding.error}", "migration-failed")

@@ -25,7 +25,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Annotated, Any, Final, Generic, TypeVar, cast
 
 import msgspec
 import structlog
@@ -37,6 +37,7 @@ from msgspec.structs import replace
 from protocol.ids import DatabaseName, Peer
 from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version
+from protocol.wire.versions import Since
 from runtime.common.confinement.framing import LENGTH, STARTS_S, framed
 from runtime.common.confinement.spawning import spawn
 from runtime.common.confinement.sql_limits import Limits
@@ -99,6 +100,8 @@ class _Poll(Struct):
     job: str
     size: int
     piece: bytes
+    cancels: Annotated[bool, Since(6)] = False
+    """Whether the job is to end at once. On release 0.6 it ends only because the polls stop."""
 
 
 class _Progress(Struct, Generic[F]):
@@ -383,10 +386,11 @@ class Scanner(Generic[T, F]):
         while True:
             poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
             at += _PIECE
-            if peer == self._state.config.peer:
-                response = await self._serve(peer, poll)
-            else:
-                response = await self._network.request(peer, self._program.name, poll, _REQUEST_S)
+            try:
+                response = await self._send(peer, poll)
+            except trio.Cancelled:
+                self._tasks.start_soon(self._cancel, peer, job)
+                raise
             polled = msgspec.msgpack.decode(response, type=_Polled)
             received += polled.piece
             if not polled.last:
@@ -397,11 +401,23 @@ class Scanner(Generic[T, F]):
             if progress.done:
                 return
 
+    async def _send(self, peer: Peer, poll: bytes) -> bytes:
+        if peer == self._state.config.peer:
+            return await self._serve(peer, poll)
+        return await self._network.request(peer, self._program.name, poll, _REQUEST_S)
+
+    async def _cancel(self, peer: Peer, job: str) -> None:
+        with suppress(PeerUnreachable, PeerRejected):  # The job then ends for lack of polls.
+            await self._send(peer, encode(_Poll(job, 0, b"", cancels=True)))
+
     # A member.
 
     async def _serve(self, sender: Peer, request: bytes) -> bytes:
         poll = msgspec.msgpack.decode(request, type=_Poll)
         job = self._jobs.get(key := (sender, poll.job))
+        if job is not None and poll.cancels:
+            job.scope.cancel()
+            return encode(_Polled())
         if not poll.piece and (job is None or not job.complete.is_set()):
             raise PeerRejected("the scan has ended on that node")
         if job is None:

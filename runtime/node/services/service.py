@@ -8,15 +8,17 @@ database is erased. A service answers an operation with a method that :func:`han
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 import attrs
+import trio
 from msgspec import Struct
 
 from protocol.report.advice import Finding
 from protocol.wire.records import Record
-from runtime.common.operations.declaration import A, Identity, Operation
+from runtime.common.operations.declaration import A, Identity, Operation, Rejected
 
 _S = TypeVar("_S", bound="Service")
 _P = ParamSpec("_P")
@@ -89,8 +91,25 @@ class Request:
     resolved: Record | None = None
     """The record of the database that the request names, once it has been looked up."""
     is_abandoned: bool = False
-    """Whether the HTTP client has disconnected, or its key is no longer valid. A handler that takes
-    long to prepare a change checks this before it makes the change."""
+    """Whether the client has disconnected, or its key is no longer valid. A handler that takes long
+    to prepare a change checks this before it makes the change."""
+    _wanted: trio.CancelScope | None = None
+
+    def abandon(self) -> None:
+        self.is_abandoned = True
+        if self._wanted is not None:
+            self._wanted.cancel()
+
+    @contextmanager
+    def while_wanted(self) -> Generator[None]:
+        """Cancel the enclosed block, which must change nothing, and raise :class:`Rejected`, if the
+        request is abandoned."""
+        with trio.CancelScope() as self._wanted:
+            if self.is_abandoned:
+                self._wanted.cancel()
+            yield
+        if self.is_abandoned:
+            raise Rejected("the client has left or its key is no longer valid: nothing was changed")
 
     @property
     def record(self) -> Record:

@@ -7,6 +7,8 @@ from __future__ import annotations
 import os
 import re
 import sqlite3
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -17,11 +19,13 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import psutil
 import pytest
 from attrs import frozen
 from click.testing import CliRunner
 
 from runtime.cli.spawned.cluster import node_rpc
+from runtime.cli.spawned.node import children
 from tests.cluster.actions import die
 from tests.common.sql import hrana
 from tests.gateway.gateway_world import NO_TLS, kind_of
@@ -56,6 +60,7 @@ DROP TABLE users;
 ALTER TABLE new_users RENAME TO users;
 CREATE UNIQUE INDEX users_email ON users (email);
 """
+REHEARSAL = "runtime.sandbox.migrations.rehearsal"
 DUPLICATE = "INSERT INTO users (id, email) VALUES (2, 'ada@example.com')"
 PLAN = "SELECT plan FROM users WHERE id = 1"
 SCHEMA = "SELECT name, sql FROM sqlite_schema WHERE tbl_name IN ('users', 'orders') ORDER BY 1"
@@ -432,6 +437,42 @@ def test_cancel_pause_and_undo_each_stop_a_migration_that_runs_away(fleet: Fleet
     fleet.torpor("undo", node=2)
     write()
     assert fleet.schemas() == {1: 2}
+
+
+@pytest.mark.parametrize("way", ["control socket", "HTTP"])
+def test_rehearsal_that_runs_away_ends_on_all_nodes_when_its_client_leaves(
+    fleet: Fleet, way: str
+) -> None:
+    def cpu_seconds() -> dict[psutil.Process, float]:
+        seconds: dict[psutil.Process, float] = {}
+        for node in fleet.cluster:
+            for sandbox in children(node.pid, REHEARSAL):
+                with suppress(psutil.NoSuchProcess):  # An idle one may end at any time.
+                    seconds[sandbox] = sum(sandbox.cpu_times()[:2])
+        return seconds
+
+    fleet.add("t-1", "t-2", "t-3")
+    fleet.use("t-1", "t-2", "t-3")
+    endless = """CREATE TABLE counted AS WITH RECURSIVE numbers(n) AS (
+        SELECT 1 UNION ALL SELECT n FROM numbers WHERE (SELECT max(id) FROM users) = 3
+    ) SELECT count(*) FROM numbers"""
+    folder = fleet.write(USERS, endless)
+    where = fleet.on(0) if way == "control socket" else ("--url", fleet.url(0), "--key", fleet.key)
+    push = ("migrate", "push", folder, "--match", f"{fleet.app}/t-*")
+    before = cpu_seconds()
+
+    def running_away() -> list[psutil.Process]:
+        return [it for it, seconds in cpu_seconds().items() if seconds > before.get(it, 0) + 1.5]
+
+    with subprocess.Popen([Path(sys.executable).with_name("torpor"), *where, *push]) as command:
+        try:
+            until(lambda: len(running_away()) >= 2)
+            sandboxes = running_away()
+        finally:
+            command.kill()
+    # A job that is merely no longer polled would go on for 30 s.
+    until(lambda: not any(sandbox.is_running() for sandbox in sandboxes), 15)
+    assert fleet.status().target == 1
 
 
 def test_P73_concurrent_pushes_have_one_winner_and_pushed_migrations_cannot_change(
