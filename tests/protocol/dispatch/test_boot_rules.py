@@ -23,6 +23,7 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Preference, Record
 from tests.protocol.driver import ScriptedNode
+from tests.protocol.replica.states import new_generation, unstarted_rows
 from tests.protocol.samples import DATABASE, EPOCH, identity_row, member_rows, record
 from tests.protocol.states import ready_node
 
@@ -96,6 +97,27 @@ def test_P64_retired_node_halts_at_every_start() -> None:
     node.receive_heartbeat("p2", retired=("p1",))
 
     assert node.boot().actions(fx.Halt)
+
+
+# --- the directory --------------------------------------------------------------------------------
+
+
+def test_P21_restart_keeps_the_root_of_the_directory() -> None:
+    """Peers would otherwise sync with this node for ever, or never send it what it lacks."""
+    node = ready_node("p5")
+    node.receive(ms.RecordUpdate(RECORD), sender="p1")
+    before = node.advance(node.config.health_interval).sent_one(ms.Heartbeat).root
+
+    assert node.boot().sent_one(ms.Heartbeat).root == before
+
+
+def test_P20_restart_marks_the_creations_of_stored_records_as_seen_once() -> None:
+    """The previous process may have ended before it wrote that row. Without it, a late record would
+    bring the database back after its drop."""
+    node = ScriptedNode("p5", RECORD)
+
+    assert node.boot().stored(rows.Seen) == [rows.Seen("s2", upto=1)]
+    assert node.boot().stored(rows.Seen) == []
 
 
 # --- replicas -------------------------------------------------------------------------------------
@@ -213,6 +235,39 @@ def test_R8_prepared_drop_starts_no_rqlited_after_a_restart_and_is_resolved_late
     assert node.replica.state == state
     assert node.state.load() == 0
     assert node.advance(limits.PROMISE_WINDOW).sent(ms.PromiseRequest)
+
+
+def test_hibernating_replica_resumes_without_an_error_or_a_sleep_to_confirm() -> None:
+    node = ready_node("p1", RECORD, PROMISE, DIRECTORY)
+
+    assert (node.replica.error, node.replica.stopping) == ("", 0)
+    assert node.time_until("recall") is None
+
+
+def test_H5_fenced_replica_stays_stopped_after_a_restart_and_awaits_a_coordinator() -> None:
+    """The coordinator may have been the previous process, and then nobody else would go on."""
+    stored = member_rows(record(phase="active", fenced=True))
+    node = ScriptedNode("p1", *stored, hibernation_timeout=0)
+
+    assert not node.boot_and_sync().actions(fx.Start)
+    assert node.time_until("fenced") is not None
+
+
+def test_restart_fetches_the_origin_of_a_generation_that_has_not_run_here() -> None:
+    """The previous process may have ended during that fetch."""
+    node = ScriptedNode("p1", *unstarted_rows(new_generation()))
+
+    assert node.boot().action(fx.Fetch).generation == new_generation().generation
+
+
+def test_R8_restart_resolves_a_promise_that_may_have_been_for_a_drop() -> None:
+    """The store does not say what the epoch was for, and no record shows its outcome."""
+    promise = rows.EpochPromise(DATABASE, EPOCH + 1, holder="p2")
+    node = ScriptedNode("p1", record(phase="active"), promise, DIRECTORY)
+
+    node.boot()
+
+    assert node.time_until("resolve") is not None
 
 
 def test_P15_quarantine_error_is_restored_after_a_restart() -> None:

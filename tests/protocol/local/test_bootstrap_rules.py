@@ -17,8 +17,8 @@ from protocol.wire import messages as ms
 from protocol.wire import rows
 from protocol.wire.records import Generation, Member, Origin, Position, Record, Stamp, Version
 from tests.protocol.driver import ScriptedNode
-from tests.protocol.samples import DATABASE, EPOCH, MEMBERS, member, record, store_id
-from tests.protocol.states import hibernating_member, ready_node
+from tests.protocol.samples import DATABASE, EPOCH, MEMBERS, member, member_rows, record, store_id
+from tests.protocol.states import hibernating_member, ready_node, waking_member
 
 PERMISSION = f"unstarted/{DATABASE}"
 LATER_MEMBERS = Stamp(2, EPOCH + 1, 0)
@@ -125,3 +125,44 @@ def test_one_of_two_members_keeps_trying_to_bootstrap() -> None:
     fail_to_fetch_the_origin(node, limits.DAMAGED)
 
     assert PERMISSION in node.store
+
+
+@pytest.mark.parametrize("cause", ["crashed", "no_room"])
+def test_other_failures_of_a_bootstrap_never_cost_the_permission(cause: str) -> None:
+    """Nothing was written, and the origin may well be there."""
+    node = permitted_member(phase="active")
+    fail_to_fetch_the_origin(node, limits.DAMAGED - 1)
+    node.advance(node.time_until("backoff") or 0)
+
+    node.rqlited_exits(cause)
+
+    assert PERMISSION in node.store
+
+
+def test_member_keeps_trying_to_bootstrap_if_the_others_hibernate() -> None:
+    """It could join only members that serve."""
+    node = permitted_member(phase="active")
+    fail_to_fetch_the_origin(node, limits.DAMAGED - 1)
+    node.advance(node.time_until("backoff") or 0)
+    node.receive(ms.RecordUpdate(first_record(2, version=Version(2, 20, 0, "s1"))), sender="p1")
+
+    node.rqlited_exits("origin_missing")
+
+    assert PERMISSION in node.store
+
+
+def test_stored_permission_for_an_earlier_generation_bootstraps_no_later_one() -> None:
+    stale = rows.Unstarted(DATABASE, 1, record().members)
+    node = ready_node("p2", *member_rows(first_record(2)), stale)
+
+    assert node.client_requests().action(fx.Start).mode == "restart"
+
+
+def test_replica_that_is_being_removed_gets_no_permission() -> None:
+    """The member was replaced, and a later generation names it again while its rqlited exits."""
+    node = waking_member("p2")
+    node.receive(ms.RecordUpdate(first_record(2, peers=("p1", "p3", "p4"))), sender="p1")
+
+    effects = node.receive(ms.RecordUpdate(first_record(3)), sender="p1")
+
+    assert not effects.stored(rows.Unstarted)

@@ -20,10 +20,13 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
+from protocol.local import gates
 from protocol.node import Config
 from protocol.state.rounds import SleepRound
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference, Version
+from tests.protocol.replica.elections import finds_ports_open
+from tests.protocol.replica.states import new_generation
 from tests.protocol.samples import DATABASE, member, record
 from tests.protocol.states import (
     SLEEP_EPOCH,
@@ -223,6 +226,18 @@ def test_queries_in_flight_are_forgotten_when_rqlited_exits() -> None:
     assert node.replica.state == "idle"
 
 
+def test_queries_in_flight_are_forgotten_when_the_workers_forget_the_database() -> None:
+    """The report has crossed the exit of rqlited, and no worker will report the query's end."""
+    node = serving_member("p2")
+    node.receive(ms.RecordUpdate(evolve(node.record, fenced=True)), sender="p1")
+    node.rqlited_exits("stopped")
+    node.worker_acks_gate(in_flight=1)
+
+    assert node.receive(ms.RecordUpdate(new_generation()), sender="p1").actions(fx.Forget)
+
+    assert not gates.busy(node.replica)
+
+
 # --- what counts as use ---------------------------------------------------------------------------
 
 
@@ -323,6 +338,31 @@ def test_R9_idle_checks_follow_the_databases_own_timeout(
 
     assert node.replica.state == state
     assert node.time_until("idle") == next_check_in
+
+
+def test_P81_paused_replica_is_checked_only_at_its_timeout_until_it_is_used_again() -> None:
+    """Earlier checks would find nothing new."""
+    node = serving_member("p2")
+    assert node.rqlited_reports(ip.UsageChanged, in_use=False).actions(fx.Pause)
+    node.advance(TIMEOUT // 4)
+
+    node.probe_returns()
+    assert node.time_until("idle") == 3 * TIMEOUT // 4
+
+    node.rqlited_reports(ip.UsageChanged, in_use=True)
+    assert node.time_until("idle") == TIMEOUT // 4
+
+
+def test_R9_timeout_that_changes_during_a_handover_reschedules_the_idle_check() -> None:
+    """The end of the handover opens the gate, but schedules nothing."""
+    node = serving_member("p1")
+    finds_ports_open(node)
+    assert (node.step(ip.Stopping) + node.advance(0)).action(fx.Gate).handover
+
+    changed = evolve(node.record, preference=TIMEOUT_OF_200_SECONDS)
+    node.receive(ms.RecordUpdate(changed), sender="p2")
+
+    assert node.time_until("idle") == 50 * SECOND
 
 
 def test_R9_idle_checks_end_when_the_database_is_set_never_to_hibernate() -> None:

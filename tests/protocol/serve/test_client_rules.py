@@ -687,6 +687,36 @@ def test_P34_copy_is_not_read_during_a_second_start() -> None:
     assert (denial.open, denial.hops, denial.retry) == (False, (), False)
 
 
+def test_P34_copy_is_not_read_while_a_first_start_is_ended() -> None:
+    """Nor is the worker invited to try again, because no start follows that could be read."""
+    node = sealed_member()
+    node.client_requests()
+    members = (member("p1"), member("p2", join=3), member("p3"))
+    readmitted = evolve(node.record, members=members, stamp=Stamp(1, EPOCH + 1, 0))
+    version = record_from_p1(epoch=EPOCH + 1).version
+    node.receive(ms.RecordUpdate(evolve(readmitted, version=version)), sender="p1")
+    assert (node.replica.state, node.replica.process.state) == ("waking", "stopping")
+
+    denial = node.step(ip.ReadSealed, WORKER, "myapp", "users").action(fx.SealedCopy)
+
+    assert (denial.open, denial.retry) == (False, False)
+
+
+@pytest.mark.parametrize("event", ["ready", "crash"])
+def test_P34_reads_during_a_first_start_end_when_rqlited_may_have_written(event: str) -> None:
+    node = sealed_member()
+    node.client_requests()
+    request = node.step(ip.ReadSealed, WORKER, "myapp", "users").sent_one(ms.CurrentRequest)
+    for peer in ("p1", "p3"):
+        effects = node.receive(ms.CurrentResponse(DATABASE, request.number, True), sender=peer)
+    assert permits(effects) == [(WORKER, True)]
+
+    effects = node.rqlited_becomes_ready() if event == "ready" else node.rqlited_exits("crashed")
+
+    assert permits(effects) == [(WORKER, False)]
+    assert not effects.action(fx.SealedCopy).retry
+
+
 # --- the order of the routes ----------------------------------------------------------------------
 
 
