@@ -23,6 +23,7 @@ from tests.protocol.membership.states import (
     look_for_repairs,
     node_id,
 )
+from tests.protocol.replica.elections import sees_leader
 from tests.protocol.replica.states import new_generation
 from tests.protocol.samples import (
     DATABASE,
@@ -36,6 +37,7 @@ from tests.protocol.samples import (
 )
 from tests.protocol.states import (
     SLEEP_EPOCH,
+    draining_member,
     hibernating_member,
     serving_member,
     waking_member,
@@ -121,6 +123,56 @@ def test_R44_database_is_replacing_from_the_probe_that_finds_a_copy_until_its_en
     assert node.replica.state == "active"
 
 
+def test_R44_database_is_no_longer_replacing_once_no_node_could_take_its_missing_replica() -> None:
+    node = serving_member("p2", WANTS_FOUR, health_interval=HEARTBEAT)
+    assert node.replica.state == "replacing"
+
+    for peer in ("p4", "p5"):
+        node.peer_goes_down(peer)
+    node.advance(HEARTBEAT)
+
+    assert node.replica.state == "active"
+
+
+def test_P52_database_is_replacing_while_its_leader_removes_a_voter_that_no_record_lists() -> None:
+    node = leader()
+    leader_finds_voters(node, (*node.replica.process.voters, node_id("p4")))
+
+    node.advance(HEARTBEAT)
+
+    assert node.replica.state == "replacing"
+
+
+# --- statuses -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_draining", [False, True])
+def test_P50_follower_probes_for_the_leader_while_a_member_has_no_data(is_draining: bool) -> None:
+    """That member may have been the leader. The probe must not displace one for a vote."""
+    settings = {"health_interval": HEARTBEAT, "hibernation_timeout": 8 * HEARTBEAT}
+    node = (draining_member if is_draining else serving_member)("p2", **settings)
+    node.receive(ABSENT, sender="p3")
+
+    assert bool(node.advance(HEARTBEAT).actions(fx.Probe)) != is_draining
+
+
+def test_start_that_waits_for_its_leader_gets_more_time_if_another_member_serves() -> None:
+    """The leader tries again only after a backoff, which a restart would not shorten."""
+    node = waking_member("p2")
+    sees_leader(node, "")
+    node.advance(limits.QUORUM_POLL)
+
+    node.receive(PRESENT, sender="p1")
+
+    assert node.time_until("wake") == node.config.wake_deadline
+
+
+def test_restarted_member_asks_whether_its_database_runs_as_soon_as_it_has_synced() -> None:
+    node = ScriptedNode("p2", *member_rows(record(phase="active")))
+
+    assert node.boot_and_sync().recipients(ms.ReplicaStatusRequest) == ["p1", "p3"]
+
+
 # --- records --------------------------------------------------------------------------------------
 
 
@@ -150,6 +202,27 @@ def test_P33_member_with_damaged_data_keeps_waking_only_for_the_sleep_that_it_is
     node.receive(ms.RecordUpdate(update), sender="p1")
 
     assert node.replica.state == state
+
+
+def test_R8_member_that_has_prepared_a_drop_wakes_nobody_for_a_late_record_of_a_sleep() -> None:
+    """It has promised a newer epoch than the record's, but it does not run."""
+    node = hibernating_member("p2")
+    node.receive(ms.PrepareDrop(DATABASE, EPOCH + 5, until=node.now + HEARTBEAT), sender="p1")
+
+    effects = node.receive(ms.RecordUpdate(record_from_p1(epoch=EPOCH + 2)), sender="p1")
+
+    assert not effects.sent(ms.WakeIntent)
+
+
+def test_R8_promise_for_a_drop_is_resolved_if_the_record_of_an_earlier_wake_follows_it() -> None:
+    """The drop could otherwise be completed despite later writes."""
+    node = hibernating_member("p2")
+    node.receive(ms.PromiseRequest(DATABASE, EPOCH + 5, "drop", node.record.stamp), sender="p1")
+    assert node.time_until("resolve") is None
+
+    node.receive(ms.RecordUpdate(record_from_p1(phase="active", epoch=EPOCH + 2)), sender="p1")
+
+    assert node.time_until("resolve") is not None
 
 
 @pytest.mark.parametrize(

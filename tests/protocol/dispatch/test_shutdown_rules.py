@@ -18,7 +18,7 @@ from tests.protocol.driver import Output, ScriptedNode
 from tests.protocol.membership.states import member_of_several, other_database
 from tests.protocol.replica.elections import finds_ports_open, sees_leader
 from tests.protocol.samples import DATABASE, member, member_rows, record
-from tests.protocol.states import ready_node, serving_member
+from tests.protocol.states import ready_node, serving_member, waking_member
 
 AWAY = 60 * SECOND
 """The absence that a stopping peer announces."""
@@ -120,6 +120,16 @@ def test_R68_leader_does_not_wait_for_an_election_that_the_others_cannot_hold(ca
         node.receive_heartbeat("p3", away=AWAY)
 
     assert not handed_over(stops(node))
+    assert exits_after(node, limits.STOP_NOTICE)
+
+
+def test_R68_node_does_not_wait_for_a_leader_that_does_not_serve_yet() -> None:
+    """No request depends on it."""
+    node = waking_member("p1")
+    finds_ports_open(node)
+    sees_leader(node, "p1")
+    stops(node)
+
     assert exits_after(node, limits.STOP_NOTICE)
 
 

@@ -12,6 +12,7 @@ import pytest
 from attrs import evolve
 
 from protocol import effects as fx
+from protocol import inputs as ip
 from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire import rows
@@ -166,3 +167,15 @@ def test_replica_that_is_being_removed_gets_no_permission() -> None:
     effects = node.receive(ms.RecordUpdate(first_record(3)), sender="p1")
 
     assert not effects.stored(rows.Unstarted)
+
+
+def test_failed_fetch_of_the_origin_is_not_repeated_after_the_bootstrap() -> None:
+    node = hibernating_member("p2")
+    fetch = node.receive(ms.RecordUpdate(first_record(2)), sender="p1").action(fx.Fetch)
+    node.step(ip.Fetched, fetch.request, DATABASE, error="no source responds")
+    assert node.time_until("origin") is not None
+
+    node.client_requests()
+    node.rqlited_exits("bootstrapped")
+
+    assert node.time_until("origin") is None

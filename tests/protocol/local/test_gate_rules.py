@@ -353,6 +353,17 @@ def test_P81_paused_replica_is_checked_only_at_its_timeout_until_it_is_used_agai
     assert node.time_until("idle") == TIMEOUT // 4
 
 
+def test_R4_use_does_not_hasten_the_idle_check_of_a_database_that_never_hibernates() -> None:
+    """It has a check only because of the operator's order, and no interval to return to."""
+    node = serving_member("p2", hibernation_timeout=0)
+    node.receive(ms.SleepRequest(DATABASE, idle=0), sender="p1")
+    node.probe_returns()
+
+    node.rqlited_reports(ip.UsageChanged, in_use=True)
+
+    assert node.time_until("idle") == limits.PROBE_RETRY
+
+
 def test_R9_timeout_that_changes_during_a_handover_reschedules_the_idle_check() -> None:
     """The end of the handover opens the gate, but schedules nothing."""
     node = serving_member("p1")

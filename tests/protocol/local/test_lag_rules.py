@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import pytest
 
+from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import LAG, LAG_INTERVAL, LAG_STEP, MILLISECOND
@@ -31,11 +32,11 @@ def member_that_wakes_three_databases() -> ScriptedNode:
 
 
 def lag_grows_to(node: ScriptedNode, lag: int, incarnation: str) -> None:
-    """Let the timers that queries set expire so late that the node's lag is exactly ``lag``."""
+    """Let timers expire so late that the node's lag is exactly ``lag``. Queries keep one set."""
     while node.state.lag != lag:
         node.worker_reports_queries(incarnation)
         needed = node.state.lag + limits.LAG_OF * (lag - node.state.lag)
-        node.now += LAG_INTERVAL + min(needed, limits.LAG_COUNTED)
+        node.now = (node.engine.deadline or 0) + min(needed, limits.LAG_COUNTED)
         node.step(ip.Tick)
 
 
@@ -98,3 +99,31 @@ def test_finished_starts_count_against_the_limit_of_an_overloaded_node_for_a_coo
     node.advance(limits.COOLDOWN_LAGS * MILLISECOND - early_by)
 
     assert admits_a_wake(node) == admitted
+
+
+@pytest.mark.parametrize(
+    ("waited", "lag", "rejected"),
+    [
+        pytest.param(limits.BURST, LAG, ["busy"], id="overload"),
+        pytest.param(limits.BURST, LAG - 1, [], id="only slots are short"),
+        pytest.param(0, LAG, [], id="burst"),
+    ],
+)
+def test_request_behind_a_standing_queue_of_a_node_that_lags_is_rejected_early(
+    waited: int, lag: int, rejected: list[str]
+) -> None:
+    """The queue stands if its oldest request has waited long, however new the others are."""
+    stored = [row for database in (record(), *OTHERS) for row in member_rows(database)]
+    node = ready_node("p2", *stored, max_databases=1)
+    node.receive(ms.WakeIntent(FIRST, EPOCH), sender="p1")
+    node.rqlited_becomes_ready(FIRST)
+    node.client_requests()
+    node.advance(waited)
+    for _ in range(limits.STANDING_LENGTH - 1):
+        node.client_requests()
+    lag_grows_to(node, lag, FIRST)
+
+    node.client_requests()
+
+    answers = node.advance(limits.STANDING_WAIT + limits.ROOM_POLL).actions(fx.Answer)
+    assert [answer.problem for answer in answers] == rejected

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -16,10 +17,19 @@ from protocol import limits
 from protocol.limits import QUORUM_POLL
 from protocol.wire import messages as ms
 from protocol.wire import rows
-from protocol.wire.records import quarantined
+from protocol.wire.records import initial_record, quarantined
 from tests.protocol.driver import Output, ScriptedNode
-from tests.protocol.hibernate.states import member_that_lost_its_data
-from tests.protocol.samples import DATABASE, EPOCH, member_rows, record, record_from_p1
+from tests.protocol.hibernate.states import member_that_lost_its_data, snapshotting_member
+from tests.protocol.samples import (
+    DATABASE,
+    EPOCH,
+    MEMBERS,
+    member,
+    member_rows,
+    record,
+    record_from_p1,
+    store_id,
+)
 from tests.protocol.states import (
     SLEEP_EPOCH,
     draining_member,
@@ -146,6 +156,33 @@ def test_bypass_of_a_queued_start_lasts_until_the_start_can_have_polled_the_othe
     assert routed(node.client_requests()) == []
 
 
+def test_client_of_a_queued_first_start_is_not_routed() -> None:
+    """The record of a new database is active before any member serves it."""
+    node = ready_node("p2", max_databases=0)
+    members = tuple(member(peer, store=store_id(peer)) for peer in MEMBERS)
+    created = initial_record(evolve(record().creation, members=members))
+    node.receive(ms.RecordUpdate(created), sender="p1")
+    node.rqlited_exits("bootstrapped")
+    assert node.state.queued_starts
+
+    assert routed(node.client_requests()) == []
+
+
+def test_client_keeps_waiting_for_a_start_that_has_only_crashed() -> None:
+    node = member_that_starts_late()
+    node.client_requests()
+
+    assert routed(node.rqlited_exits("crashed") + node.receive(ACTIVE, sender="p1")) == []
+
+
+def test_client_waits_for_the_strong_read_after_a_cancelled_stop() -> None:
+    """rqlited is ready, but the other members may be exiting."""
+    node = snapshotting_member("p2")
+    node.receive(ms.WakeIntent(DATABASE, SLEEP_EPOCH), sender="p1")
+
+    assert node.client_requests().is_empty
+
+
 # --- members that cannot serve --------------------------------------------------------------------
 
 
@@ -181,6 +218,14 @@ def test_P37_member_with_a_short_disk_routes_a_write_only_if_the_others_are_a_qu
 
     assert routed(node.client_requests(disk_short=True)) == expected
     assert routed(node.client_requests()) == []
+
+
+def test_P78_unhealthy_member_leaves_the_wake_for_its_client_to_the_others() -> None:
+    node = hibernating_member("p2")
+    node.step(ip.RqlitedChecked, error="the binary is missing")
+    node.client_requests()
+
+    assert routed(node.receive(ACTIVE, sender="p1")) == [1]
 
 
 def test_member_without_data_does_not_tell_another_gateway_that_it_is_starting() -> None:

@@ -654,6 +654,43 @@ def test_P41_restarted_member_does_not_read_a_copy_on_which_rqlited_may_have_run
     assert not effects.sent(ms.CurrentRequest)
 
 
+@pytest.mark.parametrize(
+    "row",
+    [rows.Joining(DATABASE, join=4), record(seal=Seal(EPOCH, applied=9), fenced=True)],
+    ids=["its copy is incomplete", "its generation has ended"],
+)
+def test_P34_restarted_member_does_not_read_a_file_that_may_lack_writes(row: Any) -> None:
+    """Its promise is still that of the seal, but the seal says nothing about this file, or about
+    the next generation."""
+    node = ready_node("p2", *member_rows(record(seal=Seal(EPOCH, applied=9))), row)
+
+    effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+
+    assert permits(effects) == [(WORKER, False)]
+
+
+def test_P62_member_that_may_have_lost_promises_still_asks_about_the_epoch_of_its_copy() -> None:
+    """It no longer confirms the sleep itself, so the other members have to."""
+    node = sealed_member_with_readers(WORKER)
+    node.receive(ms.RollbackNotice("", node.state.life + 1, "", 0), sender="p1")
+
+    request = node.step(ip.ReadSealed, WORKER, "myapp", "users").sent_one(ms.CurrentRequest)
+
+    assert request.epoch == EPOCH
+
+
+@pytest.mark.parametrize("seal", [Seal(EPOCH, applied=9), None], ids=["sealed", "not sealed"])
+def test_reader_is_invited_to_try_again_only_if_the_queued_start_will_be_readable(
+    seal: Seal | None,
+) -> None:
+    node = hibernating_member("p2", record(seal=seal), max_databases=0)
+    node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1")
+
+    denial = node.step(ip.ReadSealed, WORKER, "myapp", "users").action(fx.SealedCopy)
+
+    assert (denial.open, denial.retry) == (False, seal is not None)
+
+
 def test_P15_quarantine_ends_the_reads_of_the_sealed_copy() -> None:
     """The name now means another database."""
     node = sealed_member_with_readers(WORKER)

@@ -67,6 +67,50 @@ def test_remote_wake_delays_the_next_one_only_for_its_time_share(
     assert intents(node.client_requests("users")) == expected
 
 
+def test_next_remote_wake_begins_as_soon_as_one_has_failed() -> None:
+    node = non_member_that_wakes_orders()
+    node.client_requests("users")
+    node.advance(1)
+
+    for peer in ("p1", "p2"):
+        node.receive(ms.WakeRejected(ORDERS.incarnation), sender=peer)
+
+    assert intents(node.advance(0)) == [DATABASE]
+
+
+def test_further_request_does_not_make_the_queue_poll_earlier() -> None:
+    """A poll walks the whole queue, so a flood of requests would take quadratic time."""
+    node = non_member_that_wakes_orders()
+    node.client_requests("users")
+    node.advance(1)
+
+    node.client_requests("notes")
+
+    assert node.time_until("slot") == ROOM_POLL - 1
+
+
+def test_full_node_evicts_nothing_for_a_queued_wake_on_other_nodes() -> None:
+    others = record(members=("p1", "p3", "p4")).members
+    remote = [evolve(database, members=others) for database in (ORDERS, NOTES)]
+    node = ready_node("p2", *member_rows(USERS), *remote, starts=1, max_databases=1)
+    node.receive(ms.WakeIntent(DATABASE, EPOCH), sender="p1")
+    node.rqlited_becomes_ready()
+    node.advance(limits.LEAST_AWAKE)
+    node.client_requests("orders")
+
+    assert node.client_requests("notes").actions(fx.ExtendWake)
+    assert not node.advance(ROOM_POLL).sent(ms.SleepRequest)
+
+
+def test_queued_request_is_rejected_at_its_deadline() -> None:
+    node = ready_node("p4", USERS, ORDERS, starts=1, room_deadline=2 * ROOM_POLL)
+    node.client_requests("orders")
+    node.client_requests("users")
+
+    assert not node.advance(2 * ROOM_POLL - 1).actions(fx.Answer)
+    assert node.advance(1).action(fx.Answer).problem == "busy"
+
+
 def test_second_client_of_a_remote_wake_is_not_queued() -> None:
     """It causes no further start."""
     node = non_member_that_wakes_orders()
@@ -85,6 +129,15 @@ def test_client_that_waits_for_unreachable_members_delays_no_wake() -> None:
     node.client_requests("orders")
 
     assert intents(node.client_requests("users")) == [DATABASE]
+
+
+def test_client_that_waits_for_unreachable_members_is_not_queued_behind_a_wake() -> None:
+    node = ready_node("p4", USERS, woken(ORDERS).record, starts=1)
+    for peer in MEMBERS:
+        node.peer_goes_down(peer)
+    node.client_requests("users")
+
+    assert node.client_requests("orders").is_empty
 
 
 def test_P61_creation_that_waits_for_the_sync_delays_no_wake() -> None:
@@ -126,7 +179,7 @@ def test_request_whose_creation_found_no_room_keeps_its_place_in_a_full_queue() 
     effects = node.receive(woken(ORDERS), sender="p1") + node.advance(0)
     attempt = effects.sent_one(ms.CreateRequest).attempt
     for _ in range(limits.ROOM_WAITING):
-        node.client_requests("users")
+        assert not node.client_requests("users").actions(fx.Answer)
     assert node.client_requests("users").action(fx.Answer).problem == "busy"
 
     failed = ms.CreateFailed(attempt, "myapp", "new", "max-databases", "all are full")
@@ -156,6 +209,7 @@ def test_queued_client_is_routed_when_another_node_has_woken_its_database() -> N
     effects = node.receive(woken(USERS), sender="p1") + node.advance(ROOM_POLL)
 
     assert effects.action(fx.Route).request == 2
+    assert not node.state.room_waits
 
 
 def test_queued_client_is_rejected_when_its_database_is_quarantined() -> None:

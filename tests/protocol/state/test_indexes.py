@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 from attrs import evolve
 
+from protocol import inputs as ip
 from protocol import limits, recording
 from protocol.ids import Dot
 from protocol.state import durable
@@ -15,6 +16,14 @@ from protocol.state.clocks import Context
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Stamp, quarantined
+from tests.protocol.driver import ScriptedNode
+from tests.protocol.membership.states import (
+    HEARTBEAT,
+    active_record,
+    leader,
+    look_for_repairs,
+    offer,
+)
 from tests.protocol.samples import DATABASE, EPOCH, member_rows, record, record_from_p1
 from tests.protocol.states import hibernating_member, ready_node, serving_member
 
@@ -105,6 +114,27 @@ def test_hibernating_replica_with_a_problem_is_indexed_until_it_is_dropped(probl
     assert not any((state.troubled, state.incomplete, state.awake, state.alike))
 
 
+@pytest.mark.parametrize("pending", ["nothing", "absent member", "candidate", "no room"])
+def test_replica_that_hibernates_during_a_repair_stays_indexed(pending: str) -> None:
+    """The status must still report the repair, and no move for balance may come before it."""
+    candidates = ("p4",) if pending == "candidate" else ()
+    wanted = 4 if pending in ("candidate", "no room") else 3
+    node = leader(active_record(wanted=wanted, candidates=candidates))
+    look_for_repairs(node)
+    if pending == "absent member":
+        node.receive(ms.ReplicaStatus(DATABASE, 0, "absent"), sender="p3")
+    for peer in ("p4", "p5") if pending == "no room" else ():
+        node.receive(offer(peer, room=0), sender=peer)
+
+    version = node.record.version._replace(epoch=9, writer="s2")
+    node.receive(ms.RecordUpdate(node.record.at(version, "hibernating", None)), sender="p2")
+    node.worker_acks_gate()
+    node.rqlited_exits("stopped")
+
+    assert not node.state.awake
+    assert bool(node.state.troubled) == (pending != "nothing")
+
+
 def test_P15_quarantined_replica_has_not_ended_although_its_record_is_fenced() -> None:
     """Nobody reconfigures it, so it would stay fenced for ever, which blocks its drop."""
     node = ready_node("p2", *member_rows(quarantined(record(fenced=True))))
@@ -121,6 +151,39 @@ def test_leader_counts_for_the_balance_only_within_its_hibernation_timeout() -> 
 
     assert node.replica.is_wanted(node.config, end - 1)
     assert not node.replica.is_wanted(node.config, end)
+    assert node.replica.is_wanted(evolve(node.config, hibernation_timeout=0), end)
+
+
+# --- disk space -----------------------------------------------------------------------------------
+
+
+def announced_spare(node: ScriptedNode) -> int:
+    return node.advance(node.config.health_interval).sent(ms.Heartbeat)[-1].spare
+
+
+def test_space_of_an_offer_is_taken_for_all_databases_but_its_own() -> None:
+    """A repeated request for offers would otherwise find no room because of the first."""
+    node = ready_node("p5", active_record(), health_interval=HEARTBEAT)
+    node.step(ip.DiskChanged, short=False, spare=1000)
+
+    for _ in range(2):
+        effects = node.receive(ms.ReplacementNeeded(DATABASE, size=600), sender="p1")
+        assert effects.sent_one(ms.ReplacementOffer).room
+    assert announced_spare(node) == 400
+
+    node.step(ip.DiskChanged, short=False, spare=100)
+    assert announced_spare(node) == 0
+
+
+def test_unusable_replica_takes_no_further_space_unless_it_is_being_copied() -> None:
+    node = leader()
+    node.step(ip.DiskChanged, short=False, spare=1000)
+    node.receive(ms.SleepRequest(DATABASE, idle=0), sender="p2")
+    node.probe_returns(size=600)
+    node.rqlited_exits("disk")
+    assert node.state.incomplete
+
+    assert announced_spare(node) == 1000
 
 
 # --- the causal context ---------------------------------------------------------------------------
