@@ -67,7 +67,7 @@ def next_step(group: Group, epoch: int = 0) -> Step | None:
     planned = plan(group)
     candidates = [member for member in planned.new_nodes if member in group.candidates]
     unlisted = [member for member in planned.new_nodes if member not in group.candidates]
-    if planned.leaver and not unlisted and (step := _remove(group, planned.leaver)) is not None:
+    if not unlisted and (step := _remove(group, planned.leaver)) is not None:
         return step
     if not group.may_recruit:
         return None
@@ -105,9 +105,8 @@ def _remove(group: Group, peer: Peer) -> Step | None:
     if leaver is None or len(record.joined) <= record.wanted:
         return None
     members = [member for member in record.members if member != leaver]
-    if (slot := record.members.index(leaver)) < len(members):
-        # Move the last member into the free slot, so that all others keep their slots.
-        members.insert(slot, members.pop())
+    # Move the last member into the free slot, so that all others keep their slots.
+    members.insert(record.members.index(leaver), members.pop())
     after = record.of(tuple(members))
     if not enough(group.live, after) or _copying(group, after):
         return None
@@ -189,7 +188,7 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
         return tuple(joiner if listed.peer == removed else listed for listed in others)
     members = [joiner if listed.peer == joiner.peer else listed for listed in record.members]
     # A member has died while the new one was joining beside it, so the dead member leaves the list.
-    if dead and len(record.joined) > record.wanted:
+    if len(record.joined) > record.wanted:
         return tuple(listed for listed in members if listed.peer != dead)
     return tuple(members)
 

@@ -165,7 +165,7 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
         stopped = maintenance.expected(turn, peer)
         affected = [group for group in groups if peer in group.example.peers]
         severity, detail = _shortfall(turn, down, affected, peer)
-        if not affected and not state.catalog.per_node[peer]:
+        if not state.catalog.per_node[peer]:
             detail = "It has no replicas, but counts for the majority of the nodes."
         if not stopped:
             detail += f" If it will not come back: torpor node retire {peer}"
@@ -382,7 +382,7 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     others = [peer for peer in live if state.peers[peer].syncing]
     if state.syncing:
         summary = "This node is syncing, and only serves the databases that it has"
-    elif others and len(observe.available(turn)) < majority(len(state.known)):
+    elif len(observe.available(turn)) < majority(len(state.known)):
         summary = f"Nothing is created or replaced while these nodes sync: {', '.join(others)}"
     else:
         return

@@ -11,6 +11,7 @@ from typing import Any
 from attrs import evolve
 
 from protocol import inputs as ip
+from protocol import limits
 from protocol.wire import messages as ms
 from protocol.wire.records import Record
 from tests.protocol.driver import ScriptedNode
@@ -96,3 +97,12 @@ def member_that_voted_to_sleep(name: str, **settings: Any) -> ScriptedNode:
     node.worker_acks_gate()
     assert node.probe_returns().sent_one(ms.SleepVote).granted
     return node
+
+
+def handle_timers_late(node: ScriptedNode) -> None:
+    """Make the node lag, by letting it miss several deadlines. That takes about a second."""
+    for _ in range(6):
+        node.worker_reports_queries()
+        node.now = node.engine.deadline + limits.LAG_COUNTED
+        node.step(ip.Tick)
+    assert node.state.lag >= limits.LAG

@@ -257,6 +257,50 @@ def test_database_that_lacks_a_member_is_not_moved() -> None:
     assert next_sent(node, ms.MoveRequest).incarnation != FIRST
 
 
+def test_database_whose_members_are_changing_is_not_moved() -> None:
+    node = member_of(databases(3, phase="active"))
+    node.advance(REBALANCE_AFTER - SECOND)
+
+    node.receive(ms.JoinRequest(FIRST, "token", member("p2")), sender="p2")
+
+    assert next_sent(node, ms.MoveRequest).incarnation != FIRST
+
+
+def test_smallest_awake_replica_moves_first() -> None:
+    node = member_of(databases(3, phase="active"))
+    node.rqlited_exits("crashed", FIRST)
+    node.rqlited_reports(ip.LeaderChanged, FIRST, leader=member("p1").node_id(FIRST))
+    node.rqlited_becomes_ready(FIRST, file_bytes=1 << 30)
+
+    moved = [next_sent(node, ms.MoveRequest) for _ in range(3)]
+
+    assert moved[-1].incarnation == FIRST
+
+
+def test_next_move_is_requested_as_soon_as_the_last_replica_has_left() -> None:
+    two = Preference(1, "s1", replicas=2)
+    pairs = [database(n, phase="active", members=("p1", "p3"), preference=two) for n in (3, 4)]
+    pairs.append(database(5, phase="active", members=("p2", "p3"), preference=two))
+    node = member_of([*databases(3, phase="active"), *pairs], starts=6)
+    next_sent(node, ms.MoveRequest)
+    members = tuple(map(member, ("p1", "p2", "p4")))
+    moved = evolve(node.state.records[FIRST], members=members, stamp=Stamp(1, EPOCH + 2, 1))
+
+    node.receive(ms.RecordUpdate(moved), sender="p1")
+    node.rqlited_exits("stopped", FIRST)
+
+    assert node.advance(limits.REPAIR_POLL).sent(ms.MoveRequest)
+
+
+def test_node_with_many_single_replicas_does_not_hold_up_the_moves_of_others() -> None:
+    """It has the most replicas, but leads them all, and so can move none."""
+    alone = {"members": ("p4",), "preference": Preference(1, "s1", replicas=1)}
+    singles = [database(number, phase="active", **alone) for number in range(3, 7)]
+    node = member_of([*databases(3, phase="active"), *singles], cluster=NODES)
+
+    assert next_sent(node, ms.MoveRequest).target == "p5"
+
+
 # --- leaders --------------------------------------------------------------------------------------
 
 
@@ -292,6 +336,51 @@ def test_node_pauses_between_handovers_and_tries_each_database_once_before_any_a
 
     begun = [each.database for each in effects.decisions if each.event == "handover begun"]
     assert begun == ["myapp_tenant0", "myapp_tenant1"]
+
+
+def test_node_that_leads_the_fewest_does_not_hand_over_to_itself() -> None:
+    node = member_of(databases(3, phase="active"), leader="p3")
+    for peer in node.peers:
+        node.receive_heartbeat(peer, load=ms.Load(4, 4, 4))
+
+    assert handovers(node.advance(REBALANCE_AFTER))
+
+    assert node.state.handovers[FIRST].peers == ("p1",)
+
+
+def test_unused_database_is_not_handed_over() -> None:
+    """It is about to hibernate, and its leader costs nothing."""
+    unused = database(0, phase="active", preference=Preference(1, "s1", sleep_after=1))
+    records = [unused, *databases(3, phase="active")[1:]]
+    node = member_of(records, leader="p3", cluster=MEMBERS)
+
+    assert handovers(node.advance(REBALANCE_AFTER))
+
+    assert [*node.state.handovers] == [INCARNATIONS[1]]
+
+
+def test_new_leader_waits_before_it_hands_over() -> None:
+    """Its predecessor may have handed over in order to have its own replica moved."""
+    node = member_of(databases(2, phase="active"), cluster=MEMBERS, health_interval=SECOND)
+    node.advance(REBALANCE_AFTER)
+
+    for incarnation in INCARNATIONS[:2]:
+        node_id = member("p3").node_id(incarnation)
+        node.rqlited_reports(ip.LeaderChanged, incarnation, leader=node_id)
+
+    assert not handovers(node.advance(limits.MOVE_WINDOW - 1))
+    assert handovers(node.advance(1))
+
+
+def test_node_pauses_after_a_handover_that_has_succeeded_at_once() -> None:
+    settings = {"cluster": MEMBERS, "health_interval": SECOND // 2}
+    node = member_of(databases(3, phase="active"), leader="p3", **settings)
+    assert handovers(node.advance(REBALANCE_AFTER + 1))
+
+    node.rqlited_reports(ip.LeaderChanged, FIRST, leader=member("p1").node_id(FIRST))
+
+    assert not handovers(node.advance(limits.REPAIR_POLL - 2))
+    assert handovers(node.advance(1))
 
 
 def test_database_counts_only_when_it_has_been_awake_for_long() -> None:

@@ -84,6 +84,12 @@ def offered(nodes: str) -> tuple[Member, ...]:
         ("12345", {"dead": "2", "decommissioning": "3", "wanted": 5}, "6", ("replace", "p2", "6")),
         ("1234", {"dead": "2", "decommissioning": "3"}, "", ("remove", "p2", "")),
         ("1234", {"down": "2", "decommissioning": "3"}, "", ("remove", "p3", "")),
+        (
+            "12345",
+            {"dead": "23", "voteless": "3", "decommissioning": "3"},
+            "",
+            ("remove", "p2", ""),
+        ),
         ("1234", {"down": "2", "dataless": ("p3",)}, "", ("remove", "p2", "")),
         ("1234", {"dataless": ("p3",)}, "", ("remove", "p3", "")),
         (
@@ -162,6 +168,18 @@ def test_R44_candidate_stays_listed_while_a_member_has_no_vote(join_request: Mem
     assert next_step(group("123+4", voteless="2", dataless=("p2",), request=join_request)) is None
 
 
+def test_R44_candidate_replaces_no_member_without_a_vote_if_that_member_is_surplus() -> None:
+    assert next_step(group("1235+4", voteless="2", request=Member("p4", "hp4", 7044))) is None
+
+
+@pytest.mark.parametrize(("joiner", "is_admitted"), [("p2", True), ("p4", False)])
+def test_R44_members_without_votes_are_admitted_before_a_candidate(
+    joiner: str, is_admitted: bool
+) -> None:
+    step = next_step(group("123+4", 4, voteless="23", request=Member(joiner, "host", 7044)), EPOCH)
+    assert (step is not None) == is_admitted
+
+
 @pytest.mark.parametrize(("wanted", "expected"), [(3, "123"), (4, "1234")])
 def test_R44_down_candidates_stay_listed_only_for_free_places(wanted: int, expected: str) -> None:
     step = next_step(group("123+45", wanted, down="45", offers=()))
@@ -175,6 +193,7 @@ def test_R44_down_candidates_stay_listed_only_for_free_places(wanted: int, expec
         ("123+4", {}, ""),
         ("123+4", {"wanted": 2, "down": "2"}, "p2"),
         ("123+4", {"wanted": 2, "down": "2", "decommissioning": "3", "offers": ()}, ""),
+        ("1234", {"dead": "2", "decommissioning": "3", "offers": offered("5")}, ""),
         ("123+4", {"wanted": 2}, "p3"),
         ("12345", {"dead": "2", "voteless": "2", "decommissioning": "3"}, "p2"),
         ("1234", {"down": "2"}, "p2"),
