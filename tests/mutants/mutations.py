@@ -66,6 +66,12 @@ class Switches:
 SWITCHES: Final = Switches()
 
 
+def _is_empty(value: ast.expr) -> bool:
+    """Return whether an operand is a default such as that in ``names or ()``, which is false
+    without a mutant too."""
+    return ast.unparse(value) in ("()", "[]", "{}", "''", "b''", "0", "None")
+
+
 class _Mutator(ast.NodeTransformer):
     """Lists the mutants of one file in ``found``, and adds a switch for each that is in
     ``numbers``. Only the bodies of functions are mutated, because the rest has run at the import."""
@@ -114,7 +120,10 @@ class _Mutator(ast.NodeTransformer):
 
     def visit_BoolOp(self, node: ast.BoolOp) -> ast.AST:
         is_and = isinstance(node.op, ast.And)
-        node.values = [self._dropped(value, forced=is_and) for value in node.values]
+        node.values = [
+            value if _is_empty(value) else self._dropped(value, forced=is_and)
+            for value in node.values
+        ]
         return node
 
     def visit_If(self, node: ast.If) -> ast.AST:

@@ -6,6 +6,8 @@ until one fails. The parent runs no test, so no fork finds a result in a cache."
 
 from __future__ import annotations
 
+import gc
+import importlib
 import os
 import pickle
 import resource
@@ -117,6 +119,9 @@ class Trials:
         if session.testsfailed or not session.items:
             return None  # pytest reports that the collection has failed.
         self._items = session.items
+        # Otherwise each fork would import this for a fixture, and copy the heap in a collection.
+        importlib.import_module("runtime.cli.spawned.node")
+        gc.freeze()
         runs = self._runs_by_mutant()
         for number, mutant in enumerate(self._mutants):
             if number not in runs:
