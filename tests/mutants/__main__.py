@@ -50,7 +50,8 @@ def _tests_of(target: str) -> list[str]:
     parts = Path(target).parts
     if parts[0] == "protocol":
         return ["tests/protocol", "tests/sim"]
-    folders = [Path("tests", *parts[1:3]), Path("tests/common/sql"), Path("tests/simulation")]
+    shared = ("common/sql", "sandbox", "simulation")
+    folders = [Path("tests", *parts[1:3]), *(Path("tests", folder) for folder in shared)]
     return [str(folder) for folder in folders if folder.is_dir()]
 
 

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 import orjson
@@ -152,6 +153,15 @@ async def test_deposed_leader_serves_no_default_read_after_any_sign_of_a_change(
         worker.has_quorum = sign != "rejected"
         worker.on_barrier = disconnect if sign == "disconnected" else member.apply
         assert await worker.rows("strong") is None
+    assert await worker.rows("weak") is None
+
+
+@in_asyncio
+async def test_follower_rejects_a_default_read_without_a_barrier(member: Member) -> None:
+    """rqlited would forward the barrier, and the leader would log one for each such read."""
+    worker = Worker(member)
+    worker.leads = False
+    worker.on_barrier = partial(pytest.fail, "a barrier was sent")
     assert await worker.rows("weak") is None
 
 

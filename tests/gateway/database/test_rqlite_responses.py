@@ -20,3 +20,12 @@ def test_batch_with_a_malformed_response_may_have_committed(body: bytes) -> None
     with pytest.raises(ApiError) as caught:
         results_of_batch(Response(200, body))
     assert caught.value.may_have_committed
+
+
+@pytest.mark.parametrize(
+    "body",
+    [b"\x12\x06\x1a\x04full", b"\x12\x08\x12\x06\x1a\x04full"],
+    ids=["beside the result", "in the result"],
+)
+def test_error_of_a_statement_is_not_taken_for_success(body: bytes) -> None:
+    assert results_of_batch(Response(200, body)) == [{"rows_affected": 0, "error": "full"}]

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from protocol.effects import RemoveReplica
 from protocol.state.replica import Replica
 from protocol.wire.records import Position
 from runtime.common.machine.directories import Directories
@@ -23,6 +24,7 @@ from runtime.common.pages.log_check import LacksWrites, snapshot_anchor
 from runtime.node.history.comparison import compare
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Gap, HistoryError
+from runtime.node.history.handlers.dropped import Dropped
 from runtime.node.history.remnants import Remnants
 from runtime.node.rqlited.verification import Diverged, mark_verified
 from tests.node.history.disk import Disk, at_each_call
@@ -39,6 +41,7 @@ from tests.node.history.replicas import (
     store_log,
     store_snapshot,
 )
+from tests.node.services.local_node import lone_node
 
 __all__ = ["cluster", "in_this_thread"]
 
@@ -263,6 +266,21 @@ async def test_history_is_durable_before_a_snapshot_may_truncate_the_log(cluster
         a.own.archive(files, 1, 5)
         await a.histories.archiver.before_snapshot(SimpleNamespace(files=files, quiet=True), 0)
     assert not disk.at_risk
+
+
+async def test_note_of_a_prepared_drop_is_durable_before_the_record_is_erased(
+    cluster: Cluster,
+) -> None:
+    """An undrop needs the notes of a majority."""
+    a = cluster.places["a"]
+    archive(a.own, 1, 4)
+    directories = Directories(cluster.directory / "a")
+    removal = RemoveReplica("shop_users", ID, cluster.publish(), "complete", prepared=True)
+    dropped = Dropped(lone_node(cluster.directory), directories, a.histories, None)
+    with (disk := Disk(cluster.directory)).watching():
+        await dropped.store_notes([SimpleNamespace(actions=[removal])])
+    assert not disk.at_risk
+    assert Dropped(lone_node(cluster.directory), directories, a.histories, None).notes[ID].complete
 
 
 async def test_history_is_durable_before_a_hibernating_log_is_compacted(

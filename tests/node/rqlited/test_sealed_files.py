@@ -128,6 +128,23 @@ def large(tmp_path: Path) -> tuple[ReplicaFiles, Path]:
     return place, snapshot
 
 
+def test_sealed_file_that_was_rewritten_with_its_old_time_is_not_read_during_a_wake(
+    tmp_path: Path,
+) -> None:
+    """Only its ctime shows that, and the link for the wake changes the ctime too."""
+    place, _ = large(tmp_path)
+    resting = SealedFiles()
+    assert resting.describe(COPY, place, SEAL).open
+    before = place.database.stat()
+    with place.database.open("r+b") as file:
+        file.write(b"yesterday")
+    while place.database.stat().st_ctime_ns == before.st_ctime_ns:
+        os.utime(place.database)
+    os.utime(place.database, ns=(before.st_atime_ns, before.st_mtime_ns))
+    resting.begins(place, lambda: ROOM)
+    assert not is_sealed((copy := resting.describe(COPY, place, SEAL)).path, copy.stat)
+
+
 def test_sealed_file_stays_readable_while_a_waking_rqlited_restores_its_snapshot(
     tmp_path: Path,
 ) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -11,7 +12,7 @@ import trio
 from trio.testing import MockClock
 
 from protocol.effects import Upload
-from protocol.wire.records import Position
+from protocol.wire.records import Origin, Position
 from runtime.common.machine import clock, threads
 from runtime.common.machine.reserve import DiskReserve
 from runtime.common.trust.credentials import Credentials
@@ -23,7 +24,9 @@ from runtime.node.history.bucket.prefix import Entry, Prefix
 from runtime.node.history.bucket.rotation import SecretRotation
 from runtime.node.history.bucket.service import Bucket, Schedule
 from runtime.node.history.bucket.witness import Witness
+from runtime.node.history.errors import HistoryError
 from runtime.node.history.segment import write_entries
+from runtime.node.history.timeline import Timeline
 from tests.node.history.places import ID, Cluster, cluster, write
 from tests.node.services.local_node import lone_node
 
@@ -171,6 +174,33 @@ async def test_expired_writes_that_a_member_uploads_after_their_checkpoint_do_no
     await late.histories.retention.sweep()
     await trio.sleep(60)
     assert kinds() == ["checkpoint"]
+
+
+@pytest.mark.parametrize("fault", ["corrupt", "deleted"])
+async def test_H7_upload_before_an_eviction_does_not_trust_an_earlier_one(
+    cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock, fault: str
+) -> None:
+    """The bucket is about to have the only copy."""
+    cluster.places["a"].archive(1, 9)
+    bucket = start(cluster, directory, nursery, [], peer="a")
+    await bucket.opened.wait()
+    await bucket.upload(Upload("shop_users", ID, Position(1, 9)))
+    stored = await trio.Path(directory).rglob(f"db/{ID}/*")
+    writes = max(map(Path, stored), key=lambda path: path.stat().st_size)
+    if fault == "corrupt":
+        writes.write_bytes(writes.read_bytes()[:-1] + b"?")
+    else:
+        writes.unlink()
+
+    verify = Upload("shop_users", ID, Position(1, 9), verify=True)
+    if fault == "corrupt":
+        with pytest.raises(HistoryError):
+            await bucket.upload(verify)
+    assert await bucket.upload(verify) == Position(1, 9)
+    prefix = Prefix(objects(directory))
+    listing = prefix.listing(ID)
+    for segment in Timeline(ID, listing).plan(Origin(ID, Position(1, 9))).segments:
+        prefix.get(listing[segment], None)
 
 
 @pytest.mark.slow
