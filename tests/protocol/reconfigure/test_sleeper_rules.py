@@ -191,3 +191,19 @@ def test_P69_reports_end_when_the_member_needs_no_copy_any_more(later: Record) -
     node.receive(ms.RecordUpdate(record()), sender="p1")
     node.receive(ms.RecordUpdate(later), sender="p1")
     assert not node.advance(HEARTBEAT).sent(ms.ReplicaStatus)
+
+
+def test_P69_member_that_lacks_many_replicas_reports_them_in_portions(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A node with an empty disk would otherwise overflow its queue of messages."""
+    monkeypatch.setattr(limits, "REPAIR_SCAN", 2)
+    node = ready_node("p3", health_interval=5 * limits.REPAIR_POLL)
+    for number in range(2, 5):
+        node.receive(ms.RecordUpdate(other_database(number)), sender="p1")
+
+    polls = [node.advance(limits.REPAIR_POLL) for _ in range(7)]
+
+    reported = [len(effects.sent(ms.ReplicaStatus)) // 2 for effects in polls]
+    first = reported.index(2)
+    assert reported[first : first + 2] == [2, 1]

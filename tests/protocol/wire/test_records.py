@@ -40,6 +40,14 @@ def test_P62_nodes_choose_alike_between_two_seals_of_one_version(other: Seal | N
     assert merged(record(seal=Seal(EPOCH, applied=9)), record(seal=other)).seal == other
 
 
+@pytest.mark.parametrize("fenced", [False, True])
+def test_merge_with_nothing_new_returns_the_known_record_itself(fenced: bool) -> None:
+    """Callers compare by identity, so an equal copy would be stored and uploaded again."""
+    known = record(fenced=fenced, token_generation=2, token_reserved=2)
+
+    assert join(known, evolve(known)) is known
+
+
 def test_later_change_of_a_limit_wins() -> None:
     earlier = AppLimit("myapp", "size", change=1, store="s2", value=9)
     later = AppLimit("myapp", "size", change=2, store="s1", value=5)
@@ -63,3 +71,9 @@ def test_key_with_a_restriction_that_would_not_hold_is_invalid(fields: Any, erro
 
     with pytest.raises(ValueError, match=error):
         evolve(key, **fields)
+
+
+def test_key_of_the_scope_write_may_have_a_row_limit() -> None:
+    key = ApiKey("0123abcd", bytes(32), "myapp", "write", 0, "name", "s1")
+
+    assert evolve(key, row_limit=1).row_limit == 1

@@ -130,3 +130,28 @@ def test_classes_whose_fields_differ_are_spelled_differently(one: Any, other: An
     second = make_class("Row", {"value": field(type=other)})
 
     assert structure.spelled(first) != structure.spelled(second)
+
+
+@pytest.mark.parametrize(("kind", "place"), [(Old, "text"), (tuple[str], 0)])
+@pytest.mark.parametrize("interns", [False, True])
+def test_equal_strings_share_their_memory_only_on_request(
+    kind: Any, place: Any, interns: bool
+) -> None:
+    """Records repeat the same few names, but the strings of any peer must not fill the table."""
+    plain = ["a name", 0.5] if kind is Old else ["a name"]
+    values = [structure.decoder(kind, interns)(cbor2.loads(cbor2.dumps(plain))) for _ in range(2)]
+    first, second = (getattr(value, place) if kind is Old else value[place] for value in values)
+
+    assert (first is second) == interns
+
+
+def test_value_without_later_fields_is_not_copied() -> None:
+    value = Outer((New(1, 2, "x"),))
+
+    assert structure.without_newer(value, 5) is value
+
+
+def test_named_tuple_with_a_field_that_needs_a_conversion_has_no_encoder() -> None:
+    """cbor2 would get the field as it is, and fail only when a message has one."""
+    with pytest.raises(AssertionError, match="plain values"):
+        structure.encoder(NamedTuple("Nested", [("old", Old)]))
