@@ -42,7 +42,7 @@ def test_P62_nodes_choose_alike_between_two_seals_of_one_version(other: Seal | N
 
 @pytest.mark.parametrize("fenced", [False, True])
 def test_merge_with_nothing_new_returns_the_known_record_itself(fenced: bool) -> None:
-    """Callers compare by identity, so an equal copy would be stored and uploaded again."""
+    """A sync merges thousands of records that have not changed, and must not copy each."""
     known = record(fenced=fenced, token_generation=2, token_reserved=2)
 
     assert join(known, evolve(known)) is known
