@@ -178,9 +178,17 @@ async def test_expired_writes_that_a_member_uploads_after_their_checkpoint_do_no
 
 @pytest.mark.parametrize("fault", ["corrupt", "deleted"])
 async def test_H7_upload_before_an_eviction_does_not_trust_an_earlier_one(
-    cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock, fault: str
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    fault: str,
 ) -> None:
     """The bucket is about to have the only copy."""
+    # Nothing has expired, which would be another reason to list the bucket again.
+    monkeypatch.setattr(cluster.places["a"].histories.archiver, "cutoff", lambda: 0)
+    monkeypatch.setitem(globals(), "DAY_S", 1000 * DAY_S)
     cluster.places["a"].archive(1, 9)
     bucket = start(cluster, directory, nursery, [], peer="a")
     await bucket.opened.wait()
