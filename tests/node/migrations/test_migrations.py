@@ -451,8 +451,9 @@ def test_rehearsal_that_runs_away_ends_on_all_nodes_when_its_client_leaves(
                     seconds[sandbox] = sum(sandbox.cpu_times()[:2])
         return seconds
 
+    # These forks hibernate, so each node rehearses one of them, and none redirects to a leader.
+    fleet.database("old").execute("INSERT INTO users (id) VALUES (3)")
     fleet.add("t-1", "t-2", "t-3")
-    fleet.use("t-1", "t-2", "t-3")
     endless = """CREATE TABLE counted AS WITH RECURSIVE numbers(n) AS (
         SELECT 1 UNION ALL SELECT n FROM numbers WHERE (SELECT max(id) FROM users) = 3
     ) SELECT count(*) FROM numbers"""
@@ -462,7 +463,7 @@ def test_rehearsal_that_runs_away_ends_on_all_nodes_when_its_client_leaves(
     before = cpu_seconds()
 
     def running_away() -> list[psutil.Process]:
-        return [it for it, seconds in cpu_seconds().items() if seconds > before.get(it, 0) + 1.5]
+        return [it for it, seconds in cpu_seconds().items() if seconds > before.get(it, 0) + 1]
 
     with subprocess.Popen([Path(sys.executable).with_name("torpor"), *where, *push]) as command:
         try:
