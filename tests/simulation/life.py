@@ -173,16 +173,20 @@ class Life:
 
         await self._until("all nodes are in sync", is_formed)
 
-    async def _read(self, tenant: Tenant, node: int) -> Rows:
-        how = {"format": "rows", "consistency": "strong", "wake": False}
+    async def _read(self, tenant: Tenant, node: int, *, wake: bool = False) -> Rows:
+        how = {"format": "rows", "consistency": "strong", "wake": wake}
         query = "POST database/query"
         response = await self._insist(node, query, database=tenant.name, sql=EVERYTHING, **how)
         return rows_from(response.body["rows"])
 
     async def _observe(self, tenant: Tenant, node: int, rows: Rows | None = None) -> None:
         """Compare a database with its oracle, and note the time and the position of its state."""
+        was_behind = tenant.now.migrations < self._migrations
         tenant.migrate(self._migrations)
         checks.same_rows(rows or await self._read(tenant, node), tenant.now.rows, tenant.name)
+        if was_behind:  # Only a wake stores the migrations, and so gives this state a position.
+            stored = await self._read(tenant, node, wake=True)
+            checks.same_rows(stored, tenant.now.rows, tenant.name)
         if tenant.now.until < self.cluster.now() and tenant.now.seen is not None:
             tenant.run("")
         if (state := tenant.now).seen is None:

@@ -445,3 +445,24 @@ def test_migration_with_strings_can_be_pushed_again_if_a_set_or_a_database_has_i
         assert [(await push(match)).problem for match in ("t*", "staging*")] == ["", ""]
 
     run(scene)
+
+
+def test_read_of_a_sleeper_gets_a_pending_migration_only_while_its_set_allows_it(run: Run) -> None:
+    async def scene(rollout: Rollout) -> None:
+        async def read_asleep(node: int) -> Response:
+            fields = {"database": "t0", "sql": "SELECT * FROM cell", "wake": "never"}
+            return await rollout.life._request(node, "POST database/query", **fields)
+
+        await rollout.life._insist(0, "POST admin/database/sleep", name="t0")
+        await trio.sleep(2)
+        rollout.monkeypatch.setattr(rollouts, "_EARLY_WAVES", {"first": slice(0), "ten": slice(0)})
+        await rollout.push(FIRST, SECOND)
+        await rollout.settled()
+        for node in range(3):
+            assert (await read_asleep(node)).body["items"] == [{"value": 1}]
+        await rollout.command("undo")
+        await rollout.settled()
+        for node in range(3):
+            assert (await read_asleep(node)).body["items"] == [{"value": 1, "old": "kept"}]
+
+    run(scene)

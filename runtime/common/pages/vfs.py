@@ -36,6 +36,9 @@ class File:
     the methods of ``apsw.VFSFile`` that have nothing to do for such a file, such as locking and
     syncing."""
 
+    clock_reads = 0
+    """If this is the main database of a connection, how often its SQL has read the clock."""
+
     def xLock(self, level: int) -> None:
         pass
 
@@ -182,7 +185,8 @@ class _Vfs(apsw.VFS):
     def __init__(self, main: File, scratch: Scratch, attached: dict[str, File]) -> None:
         self.name = f"torpor-{next(_NAMES)}"
         super().__init__(self.name, "")
-        self._main: File | None = main
+        self._main = main
+        self._is_main_open = False
         self._scratch = scratch
         self._attached = attached
 
@@ -195,8 +199,13 @@ class _Vfs(apsw.VFS):
     def xDelete(self, filename: str, syncdir: bool) -> None:
         """Do nothing, because a temporary file vanishes when it is closed."""
 
+    def xCurrentTimeInt64(self) -> int:
+        self._main.clock_reads += 1
+        return super().xCurrentTimeInt64()
+
     def xOpen(self, name: Any, flags: list[int]) -> Any:
-        file, self._main = self._main or TemporaryFile(self._scratch), None
+        file = TemporaryFile(self._scratch) if self._is_main_open else self._main
+        self._is_main_open = True
         if self._attached and isinstance(name, apsw.URIFilename):
             file = self._attached.pop(name.filename(), file)
         flags[1] = flags[0]

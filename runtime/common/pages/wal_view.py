@@ -76,16 +76,22 @@ def stamp(index: int, commits: int) -> bool:
     return not is_stamped
 
 
+class Borrowed(list[int]):
+    """Descriptors that belong to another :class:`WalView`. A sandbox may not duplicate them."""
+
+
 class WalView(File):
     """A state of the outer file. SQLite can open it as a file that is only read.
 
     Args:
         files: Descriptors of the database, its log and the log's index; of the database alone, if
-            nobody has it open; or none, for a new database. :meth:`close` closes them.
+            nobody has it open; or none, for a new database. :meth:`close` closes them, unless they
+            are :class:`Borrowed`.
     """
 
     def __init__(self, files: Sequence[int]) -> None:
         self._files = list(files)
+        self._owns_files = not isinstance(files, Borrowed)
         self._live = len(files) == 3
         self._salt = b""
         self._frames = 0
@@ -105,7 +111,7 @@ class WalView(File):
 
     def close(self) -> None:
         files, self._files = self._files, []
-        for file in files:
+        for file in files if self._owns_files else ():
             os.close(file)
 
     def is_newest(self) -> bool:

@@ -271,12 +271,14 @@ class Sandboxes:
                 self.release(sandbox)
         raise AssertionError
 
-    async def read(self, call: Call, request: Request, source: Source, batches: int = 0) -> Reply:
+    async def read(
+        self, call: Call, request: Request, source: Source, batches: int = 0, migration: bytes = b""
+    ) -> Reply:
         """Run one read in a sandbox of its own, and return the reply. Its status is ``behind`` if
-        the files have fewer than ``batches`` committed batches. Raises :class:`Retry` and
-        :class:`ApiError`."""
+        the files have fewer than ``batches`` committed batches. For ``migration``, see
+        :attr:`SandboxJob.migration`. Raises :class:`Retry` and :class:`ApiError`."""
         restrict(request, call)
-        job = SandboxJob(source.name, [request], None, batches)
+        job = SandboxJob(source.name, [request], None, batches, migration=migration)
         try:
             return await self.run((call.app, request.database), source, job, [call], call.deadline)
         except Crashed as crashed:

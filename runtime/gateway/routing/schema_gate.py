@@ -4,6 +4,8 @@ The first gateway gives each call the migration that its database must have. The
 in the snapshot that it is about to use, and otherwise fails with ``schema-behind``. Only then does
 the gateway have the database's writer migrate it, and repeat the call. No gateway remembers a
 database's schema, so wakes, creations, restores, forks and imports need no rule of their own (P72).
+A read of a hibernating database usually needs no writer, because its sandbox applies the migrations
+to pages that it discards.
 
 If the migration fails, the node is notified, and the database serves with the schema that it has.
 Once the set lists that failure, only a rollout tries again, because each attempt may keep the
@@ -35,7 +37,7 @@ from runtime.common.operations.migrations import CANCELLED, FAILED, Fault, Migra
 from runtime.common.requests.calls import Call, Caller
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql import sets
-from runtime.common.sql.messages import BEHIND, Outcome, Request, Statement
+from runtime.common.sql.messages import BEHIND, Outcome, Request, Statement, encode
 from runtime.common.sql.sets import MigrationSet
 from runtime.common.sql.work import Migrate, Migrated
 from runtime.gateway.database.gates import Permit
@@ -238,6 +240,23 @@ class SchemaGate:
         report = Call(_NODE, call.request_id, "", b"", LOADING_S, deadline)
         with suppress(ApiError):  # The next attempt reports the failure again.
             await self._queues.operate(FAILED, report, failure)
+
+    # A member of a hibernating database.
+
+    def pending_migration(self, call: Call, name: str) -> bytes:
+        """Return :attr:`SandboxJob.migration` for a read. It is empty unless the call would start
+        the real migration to its schema if the database were awake."""
+        migration_set = self._known.of(call.app, name)
+        if migration_set is None or name in migration_set.failures:
+            return b""
+        plan = migration_set.plan
+        # The first gateway has chosen the schema, and its copy of the set may differ from this one.
+        is_released = 0 < call.schema <= migration_set.target
+        if not (
+            is_released and call.schema_digest and call.schema_digest == plan.digest(call.schema)
+        ):
+            return b""
+        return encode(plan.statement(call.schema, f"{call.app}/{name}"))
 
     # The writer.
 

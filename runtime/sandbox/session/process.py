@@ -23,7 +23,7 @@ from runtime.common.pages.layout import Edits
 from runtime.common.pages.wal_view import FilesReplaced
 from runtime.common.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sandbox.session.connection import Connection
-from runtime.sandbox.session.runner import Runner
+from runtime.sandbox.session.runner import Runner, ShowMigrated
 
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10
@@ -42,10 +42,17 @@ _decode: Final = msgspec.msgpack.Decoder(SandboxJob).decode
 
 
 class _Sandbox:
-    def __init__(self, channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
+    def __init__(
+        self,
+        channel: socket.socket,
+        limits: Limits,
+        connect: type[Connection],
+        show_migrated: ShowMigrated,
+    ) -> None:
         self._channel = channel
         self._limits = limits
         self._connect = connect
+        self._show_migrated = show_migrated
         self._runner: Runner | None = None
         self._largest_kib = _peak_kib() + _GROWTH_KIB
 
@@ -79,7 +86,11 @@ class _Sandbox:
                     return Reply("lost")
                 connection = self._connect(self._request_files("files"), self._limits)
                 self._runner = Runner(
-                    connection, self._limits, self._send_stage, self._request_cache
+                    connection,
+                    self._limits,
+                    self._send_stage,
+                    self._request_cache,
+                    self._show_migrated,
                 )
             try:
                 return self._runner.run(job, self._request_files("past") if job.past else ())
@@ -118,21 +129,25 @@ def _warm_up(limits: Limits, connect: type[Connection]) -> None:
     runner.close()
 
 
-def _serve(channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
+def _serve(
+    channel: socket.socket, limits: Limits, connect: type[Connection], show_migrated: ShowMigrated
+) -> None:
     # Seed SQLite's generator while /dev/urandom can still be opened. Otherwise it would have its
     # parent's state, or the time as its seed, and randomblob() could be guessed.
     apsw.randomness(0)
     apsw.randomness(1)
     confine(Allowance.for_sql(limits))
     _warm_up(limits, connect)
-    _Sandbox(channel, limits, connect).serve()
+    _Sandbox(channel, limits, connect, show_migrated).serve()
 
 
-def main(limits: Limits, connect: type[Connection]) -> int:
+def main(limits: Limits, connect: type[Connection], show_migrated: ShowMigrated) -> int:
     """Run the fork server, whose children are the sandboxes and open databases with the class
     ``connect``. It warms up and compiles the seccomp filter before it forks, so that the children
     inherit that work."""
     _warm_up(limits, connect)
     if seccomp.available():
         seccomp.compiled(WITHOUT_PATHS)
-    return fork_server.main(partial(_serve, limits=limits, connect=connect))
+    return fork_server.main(
+        partial(_serve, limits=limits, connect=connect, show_migrated=show_migrated)
+    )

@@ -217,8 +217,23 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
         return False
 
     until(is_sealed)
-    with Client(fleet.app, [fleet.url(1)], new_key(fleet.cluster, fleet.app, "read")) as reader:
-        assert reader.database("t-cold").query(PLAN, wake=False).scalar() == "free"
+    wakes = fleet.wakes()["t-cold"]
+    read_key = new_key(fleet.cluster, fleet.app, "read")
+    pipeline = {"requests": [{"type": "execute", "stmt": {"sql": PLAN}}, {"type": "close"}]}
+    for node in range(3):
+        with Client(fleet.app, [fleet.url(node)], read_key) as reader:
+            assert reader.database("t-cold").query(PLAN).scalar() == "free"
+    assert (
+        "free" in fleet.post("/v1/database/session", {"database": "t-cold", "queries": [PLAN]}).text
+    )
+    assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-cold"}).text
+    with hrana.Socket(fleet.url(2), "t-cold", read_key) as socket:
+        assert "free" in str(socket.run(PLAN))
+    assert (fleet.wakes()["t-cold"], fleet.schemas()) == (wakes, {1: 3})
+    assert as_it_is.query("SELECT * FROM users").columns == ("id", "email")
+
+    with Client(fleet.app, [fleet.url(1)], read_key) as reader:
+        assert reader.database("t-cold").query(PLAN, wake=True).scalar() == "free"
     for node in range(3):
         assert fleet.database("t-cold", node).query(PLAN, consistency="none").scalar() == "free"
     assert [*as_it_is.query(SCHEMA).rows] == plain(SCHEMA, USERS, PLANS)
@@ -232,8 +247,8 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
 
     begun = {"database": "t-session", "queries": ["BEGIN", PLAN, "COMMIT"]}
     assert "free" in fleet.post("/v1/database/session", begun).text
-    pipeline = {"requests": [{"type": "execute", "stmt": {"sql": PLAN}}, {"type": "close"}]}
-    assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-hrana"}).text
+    write = {"requests": [{"type": "execute", "stmt": {"sql": f"{update} RETURNING plan"}}]}
+    assert "paid" in fleet.post("/v2/pipeline", write, **{"x-namespace": "t-hrana"}).text
 
     # These clients read before they write, so a missing database has to have its tables too.
     assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-new"}).text
@@ -337,10 +352,8 @@ def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a
     with pytest.raises(TorporError, match="behind the baseline 2_step"):
         admin.set_baseline("t-forked", "2_step")
     admin.set_baseline("t-forked", "1_step")
-    assert fleet.database("t-forked", 1).query(f"{users} WHERE plan = 'free' ORDER BY id").rows == (
-        (1,),
-        (7,),
-    )
+    free = f"{users} WHERE plan = 'free' ORDER BY id"
+    assert fleet.database("t-forked", 1).query(free, wake=True).rows == ((1,), (7,))
     command = [*fleet.on(0), "migrate", "baseline", f"{fleet.app}/t-imported", "1_step"]
     assert CliRunner().invoke(main, command).exit_code == 0
     fleet.database("t-imported").import_file(file)
