@@ -84,7 +84,7 @@ REPAIR_SCAN: Final = 200
 """The most hibernating databases that a node queues for a repair in one search. It also limits how
 many of its own missing replicas a node reports to the other members in one search."""
 SLEEPER_REPAIRS: Final = 8
-"""How many hibernating databases one node repairs concurrently."""
+"""How many hibernating databases one node repairs or moves concurrently."""
 REBALANCE_GAP: Final = 2
 """Replicas are moved between two nodes only if their replica counts differ by more than this."""
 REBALANCE_PERCENT: Final = 10

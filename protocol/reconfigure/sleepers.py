@@ -20,8 +20,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from protocol import limits
-from protocol.cluster import epochs, liveness, replica_status
+from protocol.cluster import epochs, liveness, placement, replica_status
 from protocol.ids import Peer
+from protocol.local import overload
 from protocol.planner import observe, steps
 from protocol.reconfigure import coordinator
 from protocol.replica import admission
@@ -93,6 +94,15 @@ def due(turn: Turn, replica: Replica) -> bool:
     )
 
 
+def may_move(turn: Turn, replica: Replica, target: Peer) -> bool:
+    """Return whether this node may give its replica of a hibernating database to ``target`` now."""
+    return (
+        due(turn, replica)
+        and not replica.troubled
+        and placement.may_move(turn.state, replica.record.peers, turn.me, target)
+    )
+
+
 def _sleeps(replica: Replica) -> bool:
     return replica.state == replica.record.phase == "hibernating" and not replica.awake
 
@@ -107,20 +117,30 @@ def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 
 def advance(turn: Turn, _key: str = "") -> None:
-    """Note which reconfigurations have ended, and begin the next ones. Clients have priority, but a
-    busy node still repairs one database at a time, because it may stay busy."""
+    """Note which reconfigurations have ended, and begin the next repairs, and then moves. Clients
+    have priority, but a busy node still changes one database at a time, because it may stay
+    busy."""
     state = turn.state
     for incarnation, work in sorted(state.repairs.items()):
         if state.reconfigurations.get(incarnation) is not work:
             del state.repairs[incarnation]
             _on_end(turn, work)
-    if not state.repair_queue or not liveness.eligible(turn, turn.me):
+    if not (state.repair_queue or state.move_queue) or not liveness.eligible(turn, turn.me):
         return
     limit = limits.SLEEPER_REPAIRS if admission.has_slack(turn) else 1
     while state.repair_queue and len(state.repairs) < limit:
         replica = state.replicas.get(state.repair_queue.pop())
         if replica is not None and due(turn, replica) and (members := _goal(turn, replica)):
             begin(turn, replica, members, "repair begun")
+    # Unlike a repair, a move also yields to reads, which start no rqlited and show only in the lag.
+    limit = 1 if overload.lags(state) else limit
+    while state.move_queue and len(state.repairs) < limit:
+        incarnation, target = state.move_queue.pop()
+        replica = state.replicas.get(incarnation)
+        if replica is not None and may_move(turn, replica, target):
+            members = tuple(target if peer == turn.me else peer for peer in replica.record.peers)
+            begin(turn, replica, members, "move begun")
+            overload.keep_measuring(turn)
 
 
 def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -> None:
@@ -146,6 +166,7 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
     if refused:
         # Pause the rebalancing, which would otherwise offer these nodes every database in turn.
         turn.state.rebalancing = Backoff()
+        turn.state.move_queue = []
     if refused >= {*epochs.live(turn, _joined(work.record))}:
         _wake(turn, replica)
     elif refused - own.refused:

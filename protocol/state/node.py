@@ -356,6 +356,9 @@ class NodeState:
     repair_queue: list[str] = Factory(list[str])
     """The incarnations of the databases whose members this node is going to change by a
     reconfiguration, which are mostly hibernating ones. The last in the list is repaired next."""
+    move_queue: list[tuple[str, Peer]] = Factory(list[tuple[str, Peer]])
+    """The hibernating replicas that this node is going to give away until its next poll, each as
+    its incarnation and its new node. The last in the list moves next."""
     rebalancing: Backoff = Factory(Backoff)
     """The wait before replicas may be rebalanced. It ends at ``until``, and begins again whenever
     the cluster's nodes change, or one of them is not healthy."""

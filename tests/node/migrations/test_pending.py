@@ -97,10 +97,14 @@ STEPS = (
     "CREATE INDEX by_cents ON orders (cents DESC)",
     "CREATE UNIQUE INDEX by_age ON users (age)",
     "CREATE VIEW adults AS SELECT * FROM users WHERE age >= 18",
-    "CREATE TRIGGER counts AFTER UPDATE ON users BEGIN UPDATE orders SET cents = cents + 1 "
-    "WHERE id = new.id; END",
-    "CREATE TRIGGER rolls AFTER INSERT ON users BEGIN UPDATE users SET age = random() "
-    "WHERE id = new.id; END",
+    (
+        "CREATE TRIGGER counts AFTER UPDATE ON users BEGIN UPDATE orders SET cents = cents + 1 "
+        "WHERE id = new.id; END"
+    ),
+    (
+        "CREATE TRIGGER rolls AFTER INSERT ON users BEGIN UPDATE users SET age = random() "
+        "WHERE id = new.id; END"
+    ),
     "CREATE VIRTUAL TABLE search USING fts5 (text); INSERT INTO search SELECT email FROM users",
     "UPDATE users SET age = coalesce(age, 0) + 1",
     "UPDATE users SET age = unixepoch('2020-01-01') - id",
@@ -199,8 +203,10 @@ def test_migration_that_copies_the_times_of_its_tool_needs_a_wake(tmp_path: Path
         "UPDATE users SET age = hex(randomblob(8))",
         "UPDATE users SET age = sqlite_version()",
         "DELETE FROM orders WHERE date() < '2000'",
-        "CREATE TRIGGER stamp AFTER UPDATE OF email ON users BEGIN UPDATE users SET age = "
-        "julianday('now') WHERE id = new.id; END; UPDATE users SET email = 'a' WHERE id = 1",
+        (
+            "CREATE TRIGGER stamp AFTER UPDATE OF email ON users BEGIN UPDATE users SET age = "
+            "julianday('now') WHERE id = new.id; END; UPDATE users SET email = 'a' WHERE id = 1"
+        ),
         f"CREATE TABLE sums AS {COUNTER.format(2_000_000)} SELECT sum(i) FROM n",
         "UPDATE users SET age = 1 WHERE id = 1;" * pending.STEPS,
         f"CREATE TABLE large AS SELECT zeroblob({pending.WRITTEN_BYTES})",

@@ -19,6 +19,7 @@ from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference, Record, Stamp, Version
 from tests.protocol.driver import Output, ScriptedNode, T
+from tests.protocol.reconfigure.states import offer, successor
 from tests.protocol.samples import EPOCH, MEMBERS, NODES, member, member_rows, record
 from tests.protocol.states import ready_node
 
@@ -145,11 +146,71 @@ def test_no_replica_moves_while_the_cluster_is_in_trouble(trouble: str) -> None:
     assert not moves(node.advance(LONG_ENOUGH))
 
 
-def test_only_one_hibernating_replica_moves_at_a_time() -> None:
+def test_only_one_hibernating_replica_moves_at_a_time_if_the_gap_is_small() -> None:
     """The counts do not show a move until it is finished."""
     node = member_of(databases(6))
 
     assert len(moves(node.advance(LONG_ENOUGH))) == 1
+
+
+def moved(effects: Output) -> list[str]:
+    return [*dict.fromkeys(sent.record.incarnation for sent in effects.sent(ms.PrefetchRequest))]
+
+
+def first_moves(node: ScriptedNode) -> list[str]:
+    """Return the databases that the node begins to move at the first poll at which it moves any."""
+    polls = (moved(node.advance(SECOND)) for _ in range(LONG_ENOUGH // SECOND))
+    return next(filter(None, polls))
+
+
+@pytest.mark.parametrize(("count", "at_once"), [(24, 3), (200, limits.SLEEPER_REPAIRS)])
+def test_every_full_node_moves_its_share_of_a_large_gap_and_none_moves_the_same_database(
+    count: int, at_once: int
+) -> None:
+    chosen = [first_moves(member_of(databases(count), name)) for name in ("p1", "p2", "p3")]
+
+    assert [*map(len, chosen)] == [at_once] * 3
+    assert len({incarnation for own in chosen for incarnation in own}) == 3 * at_once
+
+
+def end_move(node: ScriptedNode, incarnation: str) -> Output:
+    creation = node.state.records[incarnation].creation
+    published = successor(offer("p1"), offer("p2"), offer("p4"), creation=creation)
+    return node.receive(ms.RecordUpdate(published), sender="p2") + node.advance(0)
+
+
+def test_next_move_follows_the_end_of_one_without_a_poll() -> None:
+    node = member_of(databases(200))
+    begun = first_moves(node)
+
+    assert len(moves(end_move(node, begun[0]))) == 1
+
+
+def test_node_that_lags_moves_one_replica_at_a_time() -> None:
+    node = member_of(databases(200))
+    begun = first_moves(node)
+    node.state.lag = limits.LAG_COUNTED  # The scripted node handles its timers on time.
+    node.state.lag_at = node.now
+
+    assert [len(moves(end_move(node, key))) for key in begun] == [0] * (len(begun) - 1) + [1]
+
+
+def test_no_queued_move_begins_after_the_target_has_rejected_one() -> None:
+    node = member_of(databases(200))
+    first, *_ = first_moves(node)
+    work = node.state.repairs[first]
+    node.step(ip.Fetched, next(iter(node.state.tasks)), first)
+
+    effects = node.advance(0)
+    for peer in node.peers:
+        error = "disk full" if peer == "p4" else ""
+        response = ms.PrefetchResponse(
+            first, work.token, member(peer), has_log=True, awake=False, error=error
+        )
+        effects += node.receive(response, sender=peer) + node.advance(0)
+
+    assert first not in node.state.repairs
+    assert not moves(effects)
 
 
 def test_database_whose_move_has_failed_leaves_its_turn_to_another() -> None:
