@@ -16,18 +16,29 @@ rqlited, so it is no activity: it neither wakes the database nor vetoes a sleep.
 the seal, and the runtime honours it only for the very file that the clean stop left.
 
 *During a wake* the copy is readable again once the start has begun. rqlited replaces the
-file, so the runtime keeps the old one under another name, until the run is ready or has ended."""
+file, so the runtime keeps the old one under another name, until the run is ready or has ended.
+
+*Before its first run* a generation is sealed too. The copy is then an *origin file*, which the
+runtime keeps from the previous generation, or builds from history."""
 
 from __future__ import annotations
+
+from typing import Final
 
 from protocol.cluster import directory, rollback
 from protocol.effects import Hop, KeepCopy, SealedCopy
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import ReadSealed, SealedAck
+from protocol.local import bootstrap
 from protocol.serve import routing
+from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from protocol.wire.records import Record, Seal
+from protocol.wire.records import Position, Record, Seal
+
+ORIGIN_FILES_SINCE: Final = 6
+"""The protocol version from which members have origin files. An earlier release would not delete
+them at an eviction."""
 
 
 def keep(turn: Turn, replica: Replica, clean: bool) -> None:
@@ -38,6 +49,29 @@ def keep(turn: Turn, replica: Replica, clean: bool) -> None:
         replica.gate.readers.keep(replica.stopping, replica.sleep.snapshot_index)
         seal = Seal(replica.stopping, replica.sleep.snapshot_index)
         turn.act(KeepCopy(replica.internal, replica.incarnation, seal))
+
+
+def may_have_origin_file(state: NodeState, replica: Replica) -> bool:
+    """Return whether this member may keep or build an origin file now. The record's seal must be
+    that of the generation's start, and the member must not have begun its bootstrap. A database
+    that is evicted gets no file. One of a restored cluster is marked as evicted too, but stays in
+    the bucket only if ``history.evict_after`` is set."""
+    record = replica.record
+    return (
+        record.seal is not None
+        and record.seal.applied == record.generation.index
+        and bootstrap.pending(replica)
+        and replica.process.state == "none"
+        and not (record.generation.evicted and state.config.evict_after)
+        and state.versions.written >= ORIGIN_FILES_SINCE
+    )
+
+
+def is_origin(record: Record, position: Position) -> bool:
+    """Return whether the record's generation begins with the contents that this database had at
+    ``position``. Only then may a file of that position become the origin file (H1)."""
+    origin = record.generation.origin
+    return origin.history == record.incarnation and origin.position == position
 
 
 def find(turn: Turn, read: ReadSealed) -> Replica | None:

@@ -67,6 +67,7 @@ from runtime.node.history.bucket.encryption import Secret
 from runtime.node.history.bucket.objects import Objects
 from runtime.node.history.bucket.service import Bucket, place
 from runtime.node.history.feature import add_history
+from runtime.node.history.origin_files import OriginFiles
 from runtime.node.history.replay import replay_log
 from runtime.node.housekeeping import Housekeeping
 from runtime.node.migrations.feature import add_migrations
@@ -84,6 +85,7 @@ from runtime.node.recorder import Recorder
 from runtime.node.rqlited.binary import Binary
 from runtime.node.rqlited.confinement import ConfinementStatus
 from runtime.node.rqlited.relay import Relay
+from runtime.node.rqlited.sealed_files import SealedFiles
 from runtime.node.rqlited.supervisor import StartSpec, Supervisor
 from runtime.node.scans.scanner import Scanner, ScanSandbox
 from runtime.node.services.audit import AuditLog
@@ -434,12 +436,23 @@ async def assemble(
         tasks=processes,
     )
 
+    sealed_files = SealedFiles()
+    origin_files = OriginFiles(
+        node.state,
+        prerequisites.directories,
+        history.histories,
+        sealed_files,
+        supervisor.config.reserve,
+        processes,
+    )
+
     def scanner(program: Program[T, F]) -> Scanner[T, F]:
         return Scanner(
             program,
             node.state,
             prerequisites.directories,
             history.histories,
+            origin_files,
             node.network,
             run_of=supervisor.run_of,
             live=node.live,
@@ -485,6 +498,8 @@ async def assemble(
         directories=prerequisites.directories,
         histories=history.histories,
         prebuilds=history.prebuilds,
+        sealed_files=sealed_files,
+        origin_files=origin_files,
         give_up=history.dropped.take,
         bucket=history.bucket,
         operator=node.answered,

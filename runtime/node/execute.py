@@ -40,13 +40,15 @@ from runtime.common.machine.reserve import Reservation
 from runtime.node.driver import monotonic
 from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.errors import HistoryError
+from runtime.node.history.origin_files import BUILD_WAIT_S, OriginFiles
 from runtime.node.history.prebuilds import Prebuilds
 from runtime.node.history.service import Histories
 from runtime.node.network.network import Network
-from runtime.node.rqlited import contents, sealed_files
+from runtime.node.rqlited import contents
 from runtime.node.rqlited.http import RqliteError
 from runtime.node.rqlited.outcomes import OriginMissing
 from runtime.node.rqlited.running import Run
+from runtime.node.rqlited.sealed_files import SealedFiles
 from runtime.node.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 from runtime.node.rqlited.tls import server_name
 from runtime.node.workers.workers import GatewayHost
@@ -67,8 +69,8 @@ have voted, in the first election after a wake. Other elections use ``CAMPAIGN_C
 one is slow, because the members have just started, and is seldom lost, because they hibernated with
 equal logs."""
 READERS: Final = 4
-"""How many threads may read replicas at the same time to compute the digests that members compare.
-As many others may sync the files of sealed replicas."""
+"""How many threads may read replicas at the same time to compute the digests that members
+compare."""
 
 NAMES_PAGE: Final = 1_000
 """The maximum number of database names in one page of a listing for a gateway worker."""
@@ -130,6 +132,8 @@ class Executor:
         directories: Directories,
         histories: Histories,
         prebuilds: Prebuilds,
+        sealed_files: SealedFiles,
+        origin_files: OriginFiles,
         give_up: Callable[[effects.RemoveReplica], None],
         bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
@@ -170,9 +174,9 @@ class Executor:
         self._bootstrap_rooms: dict[str, Reservation] = {}
         """By incarnation, the disk space that its bootstrap has reserved. The reservation outlasts
         that run, because rqlited copies the file only in the next one."""
-        self._sealed_files = sealed_files.SealedFiles()
+        self._sealed_files = sealed_files
+        self._origin_files = origin_files
         self._readers = trio.CapacityLimiter(READERS)
-        self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
         self._handlers: dict[type, Callable[[Any], object]] = {
             effects.Start: self._start,
@@ -287,6 +291,7 @@ class Executor:
 
     def _start(self, action: effects.Start) -> None:
         files = self._directories.replica(action.internal, action.incarnation)
+        self._origin_files.cancel(action.incarnation)
         if self._sealed_files.was_written(files):
             self._supervisor.note_touch(files, "another program has written to its sealed file")
         # Record the start at once, before the next action reads the state of the sealed file.
@@ -554,15 +559,7 @@ class Executor:
     def _keep_copy(self, action: effects.KeepCopy) -> None:
         files = self._directories.replica(action.internal, action.incarnation)
         if (kept := self._sealed_files.keep(files, action.seal)) is not None:
-            self._processes.start_soon(self._store_seal, files, kept)
-
-    async def _store_seal(self, files: ReplicaFiles, kept: sealed_files.Kept) -> None:
-        try:
-            await threads.run(sealed_files.store, files, kept, limiter=self._syncs)
-        except OSError as error:
-            # The only consequence is that a read will wake the database after a restart of the
-            # node.
-            log.info("seal not stored", database=files.name, because=str(error))
+            self._processes.start_soon(self._sealed_files.store, files, kept)
 
     def _terminate(self, action: effects.Terminate) -> None:
         # A slow node can have the start and the stop of one run in the same batch of effects.
@@ -572,6 +569,12 @@ class Executor:
     def _remove_replica(self, action: effects.RemoveReplica) -> None:
         self._sealed_files.forget(action.incarnation)
         self._release_room(action.incarnation)
+        self._origin_files.cancel(action.incarnation)
+        if action.log == "unstarted":
+            with suppress(OSError):  # The file is then set aside like a replica.
+                self._origin_files.delete(
+                    self._directories.replica(action.internal, action.incarnation)
+                )
         try:
             self._give_up(action)
         except OSError as error:
@@ -607,7 +610,7 @@ class Executor:
 
     def _begin_generation(self, action: effects.BeginGeneration) -> None:
         try:
-            self._archiver.begin(action.internal, action.incarnation, action.generation)
+            self._origin_files.begin(action)
         except OSError as error:  # This is tried again when the replica bootstraps.
             log.warning("generation not begun", database=action.internal, because=str(error))
 
@@ -636,6 +639,9 @@ class Executor:
         assert self._bucket is not None, "only with Config.bucket"
         self._release_room(action.incarnation)
         try:
+            # An origin file is left if the node has ended just as the generation began.
+            files = self._directories.replica(action.internal, action.incarnation)
+            self._origin_files.delete(files)
             if await self._bucket.evict(action.incarnation, action.generation):
                 log.info("files evicted", database=action.internal)
         except OSError as error:  # Files that are not evicted only take disk space.
@@ -683,11 +689,23 @@ class Executor:
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         database_ids = (action.app, action.name, action.incarnation, action.revision)
         frame = frames.SealedReplica(*database_ids, hops=action.hops, retry=action.retry)
+        if action.open and self._origin_files.is_missing(action.incarnation):
+            self._processes.start_soon(self._respond_after_build, action)
+            return
         if action.open:
             assert action.seal is not None
             files = self._directories.replica(action.internal, action.incarnation)
             frame = self._sealed_files.describe(frame, files, action.seal)
         self._gateway.send(action.worker, frame)
+
+    async def _respond_after_build(self, action: effects.SealedCopy) -> None:
+        """Build the origin file that a worker wants to read, and then have the worker repeat its
+        request. The permit itself is not delivered late, because it may have been revoked."""
+        is_built = False
+        with trio.move_on_after(BUILD_WAIT_S):
+            is_built = await self._origin_files.provide(action.incarnation)
+        denial = frames.SealedReplica(action.app, action.name, retry=is_built)
+        self._gateway.send(action.worker, denial)
 
     def _trust_gateways(self, action: effects.TrustGateways) -> None:
         admitted = self._admitted(action.fingerprints)

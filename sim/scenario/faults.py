@@ -329,6 +329,7 @@ class Faults:
 
     def damage(self, machine: Machine, fault: Fault) -> None:
         closed = [directory for directory in machine.disk.directories.values() if not directory.pid]
+        closed += machine.disk.origin_files.values()
         event = "somebody overwrites the files of its hibernating databases"
         self._note(machine, fault, event, "" if closed else NO_TARGET)
         for directory in closed:

@@ -6,7 +6,7 @@ Nothing here imports ``sim.checks``. From the bottom up:
   share.
 - ``site``, ``gateway``, ``answers``: base classes that keep the imports acyclic.
 - ``query``, ``worker``, ``sessions``, ``forwarding``, ``sealed_reads``, ``leases``: the gateway.
-- ``node``, ``execute``, ``sealed_files``, ``histories``, ``pauses``, ``gray_failures``: the node
-  process around the engine.
+- ``node``, ``execute``, ``sealed_files``, ``origin_files``, ``histories``, ``pauses``,
+  ``gray_failures``: the node process around the engine.
 - ``network``, ``machine``, ``client``, ``world``: the whole.
 """

@@ -10,6 +10,7 @@ database, which a gateway worker may read while it has the node's *permit*.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.streams import between
 from sim.violation import Violation
 from sim.world.histories import Histories
+from sim.world.origin_files import OriginFiles
 from sim.world.pauses import Pauses
 from sim.world.sealed_files import SealedFiles
 from sim.world.site import NodeHandle, Site
@@ -70,6 +72,7 @@ class Executor:
         self._bootstraps: dict[str, Start] = {}
         self._files = SealedFiles(machine, node)
         self.histories = Histories(machine, node)
+        self.origin_files = OriginFiles(machine, node, self.histories, self._files)
         self._pauses = Pauses(machine, node)
 
     def start(self, action: Start) -> None:
@@ -84,6 +87,8 @@ class Executor:
         self.machine.checks.starts(self.machine, store, action, readers, is_running)
         if action.mode == "bootstrap":
             self._bootstraps[action.incarnation] = action
+            self._files.forget(action.incarnation)
+            self.machine.disk.delete_origin_file(action.incarnation)
             took = between(self._rng, timings.BOOTSTRAP) * self.machine.disk.slowness
             took += between(self._rng, timings.FETCH) if action.generation.origin.history else 0
             self._schedule.after(took, self._bootstrap, action)
@@ -381,7 +386,7 @@ class Executor:
             self._feed(inputs.ContentsRead, *identity, applied_before, rqlited.directory.contents())
 
     def keep_copy(self, action: effects.KeepCopy) -> None:
-        self._files.keep(action)
+        self._files.keep(action.incarnation, action.seal)
 
     def terminate(self, action: effects.Terminate) -> None:
         if (start := self._bootstraps.get(action.incarnation)) and start.run == action.run:
@@ -412,6 +417,7 @@ class Executor:
                 f"{action.internal}'s directory goes to the trash under pid {directory.pid}",
             )
         self.machine.disk.move_to_trash(action.incarnation)
+        self.machine.disk.delete_origin_file(action.incarnation)
 
     # The channel to the workers.
 
@@ -487,13 +493,33 @@ class Executor:
         worker = self.workers.get(action.worker)
         if worker is None:
             return
+        if action.open and self.origin_files.is_missing(action.incarnation):
+            self.origin_files.build(action.incarnation, partial(self._respond_after_build, action))
+            return
         if action.open and not self._files.permits(action):
             action = effects.SealedCopy(action.worker, action.app, action.name)
+        elif action.open:
+            self._check_generation(action)
         worker.deliver(worker.on_sealed, self._arrival(worker), action)
         if action.incarnation and not action.open:
             self._schedule.after(
                 between(self._rng, timings.REVOKE), self._enforce_revocation, worker, action
             )
+
+    def _check_generation(self, permit: effects.SealedCopy) -> None:
+        """Raise Violation if the permitted file is not of the generation that the members have
+        confirmed. The checks of a client's reads cannot see that after a recovery, because the lost
+        members' generation has no recorded end."""
+        record = self._node.engine.state.records.get(permit.incarnation)
+        file = self.machine.disk.sealed_file(permit.incarnation)
+        if record is None or file is None or record.seal != permit.seal:
+            return
+        if file.generation != record.generation.number:
+            what = f"a file of generation {file.generation} is read in {record.generation.number}"
+            raise Violation("sealed-reads", f"{permit.internal}: {what}")
+
+    def _respond_after_build(self, permit: effects.SealedCopy, is_built: bool) -> None:
+        self.sealed_copy(effects.SealedCopy(permit.worker, permit.app, permit.name, retry=is_built))
 
     def _enforce_revocation(self, worker: Worker, copy: effects.SealedCopy) -> None:
         """Kill a worker that has not closed this sealed copy in time after its permit was
@@ -545,9 +571,7 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Limits: lambda _executor, _action: None,  # the modelled gateway enforces no limits
     effects.Described: lambda _executor, _action: None,  # nor does it check tokens
     effects.Fetch: lambda executor, action: executor.histories.fetch(action),
-    effects.BeginGeneration: lambda executor, action: executor.histories.begin(
-        action.internal, action.incarnation, action.generation
-    ),
+    effects.BeginGeneration: lambda executor, action: executor.origin_files.begin(action),
     effects.Archive: lambda executor, action: executor.histories.archive(action),
     effects.Upload: lambda executor, action: executor.histories.upload(action),
     effects.Evict: lambda executor, action: executor.histories.evict(action),

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from protocol import effects, inputs
-from protocol.wire.records import Generation, Position
+from protocol.wire.records import Generation, Position, Record
 from sim import timings
-from sim.rqlite.history import Gap, History
+from sim.rqlite.history import Gap, History, Rows
 from sim.streams import between
 from sim.violation import Violation
 from sim.world.site import NodeHandle, Site
@@ -85,6 +85,12 @@ class Histories:
             if self._bucket.down
             else self._try_copy(action, self._gather_with_bucket)
         )
+
+    def origin_rows(self, record: Record) -> Rows | None:
+        """Return the rows that the record's generation begins with, or None if no member that this
+        node reaches has them. Unlike a fetch, this stores nothing."""
+        history = self._gather(record.incarnation, record.peers)
+        return history.origin_rows(record.generation.origin)
 
     def _archive_running(self, action: effects.Fetch) -> bool:
         """Make this node and the reachable sources archive the entries that their running rqlited
@@ -243,3 +249,4 @@ class Histories:
     def evict(self, action: effects.Evict) -> None:
         self._machine.checks.evicts(self._machine, action)
         self._disk.histories.pop(action.incarnation, None)
+        self._disk.delete_origin_file(action.incarnation)

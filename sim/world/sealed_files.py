@@ -9,7 +9,7 @@ A file's *stamp* changes whenever it is opened for writing.
 
 from __future__ import annotations
 
-from protocol.effects import KeepCopy, SealedCopy
+from protocol.effects import SealedCopy
 from protocol.wire.records import Seal
 from sim import timings
 from sim.rqlite.disk import Directory
@@ -47,12 +47,12 @@ class SealedFiles:
         restore its snapshot."""
         return self._origins.get(rqlited.start.incarnation) == seal and outside_raft(rqlited)
 
-    def keep(self, action: KeepCopy) -> None:
-        """Remember the seal and the stamp of the file that a clean stop has left. A moment later,
-        sync the file and store both on the disk."""
-        directory = self._machine.disk.directory(action.incarnation)
+    def keep(self, incarnation: str, seal: Seal) -> None:
+        """Remember the seal and the stamp of the file that a clean stop has left, or of an origin
+        file. A moment later, sync the file and store both on the disk."""
+        directory = self._machine.disk.sealed_file(incarnation)
         if directory is not None:
-            kept = self._kept[action.incarnation] = (action.seal, directory.opens)
+            kept = self._kept[incarnation] = (seal, directory.opens)
             took = timings.SYNC_FILE * self._machine.disk.slowness
             self._machine.schedule.after(took, self._store, directory, kept)
 
@@ -67,9 +67,21 @@ class SealedFiles:
         directory = self._machine.disk.directory(copy.incarnation)
         if directory is not None and directory.retained is not None:
             return same_seal(self._origins[copy.incarnation], copy.seal)
-        if directory is None or not (kept := self._kept.get(copy.incarnation, directory.kept)):
-            return False
-        return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
+        seal = self.seal_of(copy.incarnation)
+        return seal is not None and same_seal(seal, copy.seal)
+
+    def seal_of(self, incarnation: str) -> Seal | None:
+        """Return the seal of the incarnation's database file, or None if it has none, or has
+        changed since."""
+        directory = self._machine.disk.sealed_file(incarnation)
+        if directory is None or not (kept := self._kept.get(incarnation, directory.kept)):
+            return None
+        return kept[0] if same_stamp(kept[1], directory) else None
+
+    def forget(self, incarnation: str) -> None:
+        """Forget the incarnation's file, because a bootstrap replaces it. The model's stamps count
+        from 0 in each directory, so they do not tell two files apart."""
+        self._kept.pop(incarnation, None)
 
 
 # These guards are separate functions so that ``tests.ablations.sealing`` can disable each.

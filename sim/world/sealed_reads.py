@@ -160,7 +160,7 @@ class SealedReads:
     # Reading.
 
     def _read(self, query: Query, permit: SealedCopy) -> None:
-        directory = self._machine.disk.directory(permit.incarnation)
+        directory = self._machine.disk.sealed_file(permit.incarnation)
         if directory is None or not self._worker.leased:
             self._submit_as_ordinary(query)
             return

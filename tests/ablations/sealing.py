@@ -7,11 +7,14 @@ from unittest.mock import patch
 
 from protocol.hibernate import seal, voting
 from protocol.inputs import Probed, StartProgressed
+from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.state.rounds import SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import SealResponse
-from sim.world import sealed_files
+from protocol.wire.records import Record, Seal
+from sim.rqlite.disk import Directory
+from sim.world import origin_files, sealed_files
 from tests.ablations.ablation import Ablation
 from tests.ablations.switches import INPUTS, Switch, always, nothing, replaced
 
@@ -28,6 +31,10 @@ def seal_at_once(turn: Turn, replica: Replica, _sample: Probed) -> None:
 
 def has_voted(replica: Replica) -> bool:
     return replica.vote > 0
+
+
+def has_its_seal(record: Record, _file: Directory, kept: Seal | None) -> bool:
+    return kept == record.seal
 
 
 def ignore_progress() -> Switch:
@@ -77,5 +84,23 @@ SEALING: Final[tuple[Ablation, ...]] = (
         "a file that has changed since its seal is read",
         replaced(sealed_files, "same_stamp", always),
         "cold_read_of_other_files",
+    ),
+    Ablation(
+        "origin-file",
+        "a member keeps a file whose contents the restore has replaced",
+        replaced(sealed, "is_origin", always),
+        "cold_read_after_a_restore",
+    ),
+    Ablation(
+        "origin-file",
+        "a file that was built for one generation is used for the next",
+        replaced(origin_files, "is_same_generation", always),
+        "build_overtaken_by_a_restore",
+    ),
+    Ablation(
+        "origin-file",
+        "the file of another generation with the same seal is read",
+        replaced(origin_files, "is_for", has_its_seal),
+        "recovery_repeats_a_seal",
     ),
 )

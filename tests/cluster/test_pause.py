@@ -174,6 +174,7 @@ async def test_restore_and_drop_end_a_pause(three: list[Node]) -> None:
     await until_paused(three)
     assert await read(leader) == [0, 1]
     await node_rpc(followers[0], "restore", at=position, **which)
+    await node_rpc(followers[0], "wake", app=leader.app, name="users")
     assert await leader.rows("users", "SELECT n FROM t") == [{"n": 0}]
     await until_paused(three)
     await node_rpc(followers[0], "drop", app=leader.app, name="users")

@@ -88,6 +88,7 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
             # A restore begins generation 2.
             now = await node_rpc(nodes[0], "resolve", app=APP, database="users")
             await node_rpc(nodes[0], "restore", app=APP, database="users", at=now["position"])
+            await node_rpc(nodes[0], "wake", app=APP, name="users")
             for member_node in nodes:
                 assert await member_node.rows("users", "SELECT n FROM t") == [{"n": value}]
             await until_all(nodes, lambda view: view["open"])

@@ -85,6 +85,7 @@ def happened(world: World, action: Action) -> str:
             return f"a client writes to the rqlited of {peer}, past every gateway"
         case "outcome":
             done = {
+                "bootstrap": "has its first snapshot",
                 "ready": "is ready",
                 "snapshot": "has its snapshot",
                 "exit": "stops cleanly",

@@ -145,6 +145,8 @@ def called_current(history: History, node: int, peers: tuple[str, ...], group: G
     """Check a sealed copy that this node has declared current (P35)."""
     # During a start the copy is the one that the start began with.
     has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
+    if group.generation > 1 and group.applied[node] == NOTHING:
+        has = 0  # The node reads its origin file, which has no write of this generation.
     for reporter, generation, log in history.wanted:
         if reporter == node and group.generation < generation:
             raise Violation("H5", f"{peers[node]} declares the copy of an ended generation current")

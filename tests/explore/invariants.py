@@ -231,6 +231,7 @@ def _written(was: Record | None, record: Record, state: NodeState) -> list[Event
     events += [Event("left", incarnation, epoch, name=peer) for peer in left]
     if record.phase == "active":
         events.append(Event("acknowledged", incarnation, epoch, name=record.creation.internal))
-    if record.seal is not None and record.seal.epoch == epoch:
+    # The seal of a generation's first record describes no stop, but the generation's origin.
+    if stayed and record.seal is not None and record.seal.epoch == epoch:
         events.append(Event("sealed", incarnation, epoch, record.seal.applied))
     return events

@@ -246,6 +246,11 @@ def fence_awake() -> Builder:
     return _restoring(_created(3, 3), _of(FenceRequest))
 
 
+def restored() -> Builder:
+    """Three members hibernate in the generation of a restore, which has never run."""
+    return _restoring(asleep(), _of())
+
+
 def _take_over(builder: Builder, node: int) -> Builder:
     builder.until(node, lambda engine: bool(engine.state.reconfigurations), None)
     return builder
@@ -473,6 +478,13 @@ STORIES: Final = (
         fence_awake,
         (Bounds(direct=1), Bounds(queries=(2,), crashes=1), Bounds(direct=1, timers=1)),
         (),
+    ),
+    Story(
+        "read_after_restore",
+        "a restored database is read at p3 while a client of p1 wakes it for the first time",
+        restored,
+        (Bounds(reads=(2,), queries=(0,)), Bounds(reads=(2,), queries=(0,), crashes=1)),
+        ("P35",),
     ),
     Story(
         "two_successors",

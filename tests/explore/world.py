@@ -340,7 +340,8 @@ class World:
             case fx.Answer(problem=None):
                 return self._written(state, outside, node)
             case fx.SealedCopy(incarnation=incarnation, open=True):
-                group = self.group_at(outside, incarnation, node)
+                record = self.cache.engine(node, snapshot).state.records[incarnation]
+                group = self.group(outside, incarnation, record.generation.number)
                 called_current(outside.history, node, self.peers, group)
                 return state, outside
             case _:

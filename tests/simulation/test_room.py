@@ -98,7 +98,7 @@ async def fork(life: Life, name: str) -> Response:
     return await life._request(0, "POST database/fork", database="t0", name=name)
 
 
-async def count(machine: Machine, name: str, **options: str) -> int | str:
+async def count(machine: Machine, name: str, **options: str | bool) -> int | str:
     """Return the number of large rows, or the type of the problem."""
     fields = {"database": name, "sql": COUNT} | options
     response = await machine.request("POST", "database/query", fields, "")
@@ -138,7 +138,7 @@ def test_fork_needs_room_on_a_majority_of_its_members(run: Run, disks: Disks) ->
         first, second, third = life.cluster.machines
         disks.leave_free([second, third], SIZE)
         await fork(life, "t1")
-        assert await count(first, "t1") == "storage-low"
+        assert await count(first, "t1", wake=True) == "storage-low"
         await trio.sleep(2)
         disks.leave_free([second], 3 * SIZE)
         assert await count(third, "t1") == 20
@@ -167,7 +167,7 @@ def test_forks_that_are_built_at_once_do_not_count_on_the_same_room(
 
         async def fork_and_read(name: str) -> None:
             await fork(life, name)
-            results.append(await count(life.cluster.machines[0], name))
+            results.append(await count(life.cluster.machines[0], name, wake=True))
 
         disks.leave_free(life.cluster.machines, copies * SIZE)
         async with trio.open_nursery() as nursery:

@@ -217,6 +217,8 @@ class Logs:
         cached = self._at_rest.get(key)
         if cached is None or cached.version != record.version or cached.through < through:
             sealed_file = await threads.run(sealed_files.load, files)
+            if sealed_file is not None and sealed_file.generation:
+                sealed_file = None  # An origin file has no log beside it.
             index = 0 if sealed_file is None else await threads.run(snapshot_index, files)
             sealed = (
                 sealed_file is not None and sealed_file.seal == record.seal and index >= through

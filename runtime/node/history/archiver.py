@@ -16,6 +16,7 @@ import shutil
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final, TypeVar
 
 import msgspec
@@ -165,16 +166,17 @@ class Archiver:
 
     # Generations.
 
-    def begin(self, internal: str, incarnation: str, generation: Generation) -> None:
+    def begin(self, internal: str, incarnation: str, generation: Generation) -> Path | None:
         """Record in the history that a new generation has begun, and set aside the stopped replica
-        of an older one. This runs the effect :class:`protocol.effects.BeginGeneration`."""
+        of an older one. Returns the new path of that replica, or None if none was set aside."""
         self._linked(incarnation, self.history(incarnation).begin(generation))
         files = self._directories.replica(internal, incarnation)
         older = (self._directories.generation(files) or generation.number) < generation.number
         if older and self._run_of(incarnation) is None:
             # Do not sync, because this runs on the event loop. That is safe, since a majority of
             # the members has the end of the old log in its history.
-            self._directories.set_aside(files, durable=False)
+            return self._directories.set_aside(files, durable=False)
+        return None
 
     def superseded(self, files: ReplicaFiles, current: int) -> bool:
         """Return whether a replica that was set aside can be deleted: it belongs to a generation

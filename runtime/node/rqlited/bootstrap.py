@@ -65,11 +65,13 @@ def delete_unfinished(files: ReplicaFiles) -> None:
     """Delete the directory that a failed bootstrap has left, unless it has a marker file or a Raft
     log."""
     with suppress(OSError):
-        if not _has_data(files):
+        if not has_data(files):
             shutil.rmtree(files.path)
 
 
-def _has_data(files: ReplicaFiles) -> bool:
+def has_data(files: ReplicaFiles) -> bool:
+    """Return whether the replica's directory has more than an interrupted bootstrap or an origin
+    file (:mod:`runtime.node.history.origin_files`)."""
     return files.marker.exists() or files.raft_log.exists()
 
 
@@ -81,12 +83,15 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
     """Remove the replica's old directory, and create the empty directory ``snapshot`` in a new one.
 
     Existing data is set aside. The marker file is written last, so a directory with neither a
-    marker nor a log is an interrupted bootstrap. It may be large and has nothing worth keeping, so
-    it is deleted."""
-    if _has_data(files):
+    marker nor a log is an interrupted bootstrap, or has only an origin file. It may be large and
+    has nothing worth keeping, so it is deleted."""
+    if has_data(files):
         directories.set_aside(files)
     elif files.path.exists():
-        shutil.rmtree(files.path)
+        with suppress(FileNotFoundError):
+            shutil.rmtree(files.rqlite)
+        # Errors are ignored, because an export of the origin file may be writing in this directory.
+        shutil.rmtree(files.path, ignore_errors=True)
     snapshot.mkdir(parents=True)
 
 

@@ -48,6 +48,7 @@ from runtime.common.sql.messages import decode, encode
 from runtime.common.tasks.scans import F, Program, Report, T
 from runtime.node.history.errors import HistoryError
 from runtime.node.history.handlers import past
+from runtime.node.history.origin_files import OriginFiles
 from runtime.node.history.service import Histories
 from runtime.node.network import bounds
 from runtime.node.network.network import Network, PeerRejected, PeerUnreachable
@@ -224,6 +225,7 @@ class Scanner(Generic[T, F]):
         state: NodeState,
         directories: Directories,
         histories: Histories,
+        origin_files: OriginFiles,
         network: Network,
         *,
         run_of: Callable[[str], Run | None],
@@ -240,6 +242,7 @@ class Scanner(Generic[T, F]):
         self._state = state
         self._directories = directories
         self._histories = histories
+        self._origin_files = origin_files
         self._network = network
         self._run_of = run_of
         self._live = live
@@ -547,7 +550,7 @@ class Scanner(Generic[T, F]):
                     if record.node_id(member) == run.leader and member.peer in self._live():
                         progress.leaders[key] = member.peer
                         return
-            elif record.seal is not None:
+            elif record.seal is not None and await self._origin_files.provide(key):
                 sealed_file = await threads.run(sealed_files.load, files)
                 if sealed_file is not None and sealed_file.seal == record.seal:
                     finding = await run_on(files.database)

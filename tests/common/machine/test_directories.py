@@ -104,6 +104,20 @@ def test_directory_counts_as_a_replica_only_with_a_matching_marker(
     assert directories.marked() == []
 
 
+def test_directory_with_only_an_origin_file_is_listed_but_is_no_replica(
+    directories: Directories,
+) -> None:
+    """Otherwise its rows would stay for ever on a node that has lost its store."""
+    files = directories.replica("shop_users", "s1-8-0000")
+    files.rqlite.mkdir(parents=True)
+    assert directories.marked() == []
+    files.database.touch()
+    assert directories.marked() == [(files.name, files.incarnation)]
+    assert directories.marked(with_raft_log={files.incarnation}) == []
+    files.raft_log.touch()
+    assert directories.marked() == []
+
+
 def test_listing_of_replicas_ignores_unrelated_files_and_links(directories: Directories) -> None:
     with_raft_state(directories)
     (directories.data_dir / "README.txt").write_text("hello")

@@ -107,6 +107,27 @@ async def restore(run: Run, name: str) -> None:
     run.expected[name].acknowledged.remove(undone)
 
 
+async def origin_file(run: Run, name: str) -> None:
+    """The members of a restored database keep their sealed files, or build others for a read."""
+    await _fill(run, name)
+    point = await run.request(f"database/resolve?database={name}&at=now")
+    undone = await run.write(name)
+    await _hibernate(run, name)
+    is_kept = run.chance.random() < 0.5
+    if is_kept:
+        point = await run.request(f"database/resolve?database={name}&at=now")
+    else:
+        run.expected[name].acknowledged.remove(undone)
+
+    async def restore_and_read() -> None:
+        await run.request("database/restore", {"database": name, "at": point["position"]}, key=name)
+        for machine in run.machines.present:
+            run.expected[name].check(name, await run.read(name, "strong", through=machine))
+
+    await run.cut(restore_and_read)
+    await restore_and_read()
+
+
 async def wake(run: Run, name: str) -> None:
     await _fill(run, name)
     await _hibernate(run, name)
@@ -337,6 +358,7 @@ OPERATIONS: Final[dict[str, Callable[[Run, str], Awaitable[None]]]] = {
     "import": import_,
     "fork": fork,
     "restore": restore,
+    "origin-file": origin_file,
     "wake": wake,
     "hibernation": hibernation,
     "drop": drop,

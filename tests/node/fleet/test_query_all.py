@@ -209,6 +209,8 @@ def test_database_that_is_behind_is_read_with_its_pending_migration(
     plans = results(client, "m-*", "SELECT plan FROM users")
     assert plans == {"m-new": [("free",)], "m-old": [("free",)]}
     assert not any(node.rqliteds(f"{APP}_m-old") for node in nodes)
+    # The member that has read the fork keeps its file for the next reader.
+    assert any([*node.data.glob(f"{APP}_m-old/*/rqlite/db.sqlite")] for node in nodes)
 
 
 def test_result_equals_a_loop_over_databases_in_every_state_and_none_wakes(

@@ -208,6 +208,7 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
         await recovered(other)
         assert await rows_of(other) == [1]
 
+        await answer(other, "wake", NAME)
         view = await until_one(other, lambda seen: seen["phase"] == "active")
         (alone,), (other, _) = members(nodes, view)
         alone.configure(discovery=joining(other)["discovery"])

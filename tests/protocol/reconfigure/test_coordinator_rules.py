@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -128,6 +129,19 @@ def test_H6_nodes_fetch_the_expected_origin_before_the_fence(
 ) -> None:
     effects = order_arrives(hibernating_member("p1", record(seal=SEAL)), goal)
     assert effects.sent_one(ms.PrefetchRequest).generation == generation
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_H6_new_member_of_a_generation_that_has_never_run_prefetches_its_origin(
+    is_sealed: bool,
+) -> None:
+    """No history may have the generation's own first position yet."""
+    first = successor()
+    seal = Seal(first.version.epoch, first.generation.index) if is_sealed else None
+    node = hibernating_member("p1", record())
+    node.receive(ms.RecordUpdate(evolve(first, seal=seal)), sender="p2")
+    request = order_arrives(node, P4_FOR_P3).sent_one(ms.PrefetchRequest)
+    assert request.generation == first.generation
 
 
 def test_H6_new_member_of_an_awake_database_prefetches_up_to_the_applied_index() -> None:

@@ -247,6 +247,8 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         await first.until(event("cluster restored", databases=2))
         assert await read(key["key"], "crashed") == [3, 4]
         assert await read(token, "asleep") == [1, 2]
+        for node in nodes:
+            assert (await request(node, key["key"], "asleep", ca)).json()["asleep"]
         assert (
             await read(key["key"], "asleep", at="one")
             == await read(key["key"], "asleep", at=early)
