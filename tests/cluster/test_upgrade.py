@@ -234,6 +234,38 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
         await load.check()
 
 
+async def test_previous_release_reads_and_wakes_databases_that_are_sealed_before_their_first_run(
+    tmp_path: Path,
+) -> None:
+    """Either release coordinates a fork and a restore, and both serve the result."""
+    previous = previous_release(tmp_path / PREVIOUS)
+    async with loaded_cluster(tmp_path, previous) as (nodes, load):
+        assert await nodes[0].stop() == 0
+        await nodes[0].start(start=fork)
+        await until_up(nodes, [__version__, PREVIOUS, PREVIOUS])
+
+        async def check(name: str, expected: list[int], **how: bool) -> None:
+            for number in range(3):
+                async with load.client(number) as client:
+                    rows = await client.database(name).query("SELECT n FROM t ORDER BY n", **how)
+                    assert [row[0] for row in rows] == expected
+
+        for number in range(2):
+            async with load.client(number) as client:
+                source = client.database(f"source{number}")
+                await source.execute("CREATE TABLE t AS SELECT 1 AS n")
+                await source.bookmark("first")
+                await source.execute("INSERT INTO t VALUES (2)")
+                await source.fork(f"fork{number}")
+                await source.restore(at="first")
+            for name, expected in ((f"fork{number}", [1, 2]), (f"source{number}", [1])):
+                await check(name, expected, wake=False)
+                await check(name, expected)
+                async with load.client(2) as client:
+                    await client.database(name).execute("INSERT INTO t VALUES (3)")
+                await check(name, [*expected, 3])
+
+
 async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
     tmp_path: Path,
 ) -> None:
