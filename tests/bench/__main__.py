@@ -22,7 +22,7 @@ from rich.console import Console
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.cli.spawned.node import NodeDidNotStart, until_interrupted
 from runtime.node.rqlited.binary import RqlitedMissing, find_binary
-from tests.bench import app, attacks, figures, plot, tenants
+from tests.bench import app, attacks, figures, plot, scale, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
 from tests.bench.failover import failover
@@ -34,7 +34,6 @@ from tests.bench.lifecycle import lifecycle
 from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
-from tests.bench.scale import scale
 from tests.bench.systems import POSTGRES, python_of
 from tests.harness.machines import enter_namespaces
 from torpor import TorporError
@@ -59,7 +58,7 @@ def _run(given: Any, directory: Path) -> int:
     console = Console(
         highlight=False, stderr=given.json, width=None if sys.stdout.isatty() else 200
     )
-    if given.bench in ("app", "large", "tenants") and _is_in_memory(directory):
+    if given.bench in ("app", "large", "scale", "tenants") and _is_in_memory(directory):
         console.print("torpor: the data is in memory, where writes cost less: set TMPDIR to a disk")
     try:
         find_binary()
@@ -135,20 +134,6 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     )
     command.set_defaults(run=_lifecycle, shown=("rf",), beside="raw rqlited")
 
-    command = commands.add_parser(
-        "scale", help="start, pauses, flight recorder and join with many hibernating databases"
-    )
-    command.add_argument(
-        "--databases", type=_at_least(2), default=10_000, help="how many (default: 10000)"
-    )
-    command.add_argument(
-        "--window",
-        type=_at_least(1),
-        default=65,
-        help="seconds for which the idle node is observed (default: 65, for what runs each minute)",
-    )
-    command.set_defaults(run=_scale, shown=("databases", "window"), beside="beside")
-
     command = commands.add_parser("fleet", help="a query across databases, and the change feed")
     command.add_argument(
         "--databases", type=_at_least(2), default=10_000, help="how many (default: 10000)"
@@ -188,6 +173,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
 
     _add_app(commands.add_parser("app", help="pages, transactions and reports of a program"))
     _add_large(commands.add_parser("large", help="the life of one large tenant; needs root"))
+    _add_scale(commands.add_parser("scale", help="routine operations on many sleeping tenants"))
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
     _add_neighbours(commands.add_parser("neighbours", help="a quiet tenant beside attacks"))
 
@@ -231,13 +217,45 @@ def _add_large(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--writes", type=_at_least(1), default=1_000, help="steady small ones (default: 1000)"
     )
+    _add_settle(command)
+    command.set_defaults(run=_large, shown=("megabytes", "writes", "settle"), beside="")
+
+
+def _add_settle(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--settle",
         type=_at_least(0),
         default=300,
         help="the most seconds to wait after a step for its work in the background (default: 300)",
     )
-    command.set_defaults(run=_large, shown=("megabytes", "writes", "settle"), beside="")
+
+
+def _add_scale(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--tenants",
+        type=_at_least(scale.FEWEST_TENANTS),
+        nargs="+",
+        default=[1_000],
+        help="one size or several, which are compared with the smallest (default: 1000)",
+    )
+    command.add_argument(
+        "--operation",
+        action="append",
+        choices=scale.OPERATIONS,
+        help="may be repeated; the start is always measured (default: all)",
+    )
+    command.add_argument(
+        "--rate", type=_at_least(1), default=20, help="visitors' reads a second (default: 20)"
+    )
+    command.add_argument(
+        "--seconds",
+        type=_at_least(1),
+        default=15,
+        help="for which the visitors go on after each operation (default: 15)",
+    )
+    _add_settle(command)
+    shown = ("tenants", "operation", "rate", "seconds", "settle")
+    command.set_defaults(run=_scale, shown=shown, beside="fewest tenants")
 
 
 def _add_tenants(command: argparse.ArgumentParser) -> None:
@@ -364,7 +382,9 @@ async def _neighbours(directory: Path, given: Any, console: Console) -> list[Fig
 
 
 async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
-    return await scale(directory, given.databases, given.window, console)
+    given.operation = given.operation or scale.OPERATIONS
+    options = scale.Options(given.operation, given.rate, given.seconds, given.settle)
+    return await scale.scale(directory, given.tenants, options, console)
 
 
 async def _fleet(directory: Path, given: Any, console: Console) -> list[Figure]:

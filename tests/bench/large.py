@@ -12,8 +12,6 @@ at the cut; ``make power`` and ``make sick`` test nodes that fall silent."""
 
 from __future__ import annotations
 
-import os
-import secrets
 import time
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable
@@ -28,13 +26,11 @@ from attrs import Factory, define
 from rich.console import Console
 
 from runtime.cli.spawned.cluster import node_rpc
-from runtime.common.settings.sections import DatabaseSettings, DiscoverySettings
 from tests.bench import events, systems
 from tests.bench.events import Reference
 from tests.bench.figures import BenchFailed, Figure, Objective
-from tests.bench.measured import eventually
+from tests.bench.measured import eventually, run_torpor
 from tests.bench.meter import Meter
-from tests.fork_server import run_command
 from tests.harness import disks
 from tests.launcher import (
     APP,
@@ -218,7 +214,8 @@ class _Life:
         lost = self.nodes[-1]
         self.meter.sample()
         await lost.killed()
-        settings = joining(*self.nodes[:-1]), _shared_settings(self.directory), _own_settings()
+        shared = systems.defaults_with_bucket(self.directory)
+        settings = joining(*self.nodes[:-1]), shared, _own_settings()
         new = Node.of(self.directory / f"node{_NODES}", {}, *settings)
         self.nodes.append(new)  # The launcher stops the nodes of this list.
 
@@ -287,11 +284,11 @@ class _Life:
 
     async def _torpor(self, *arguments: object) -> None:
         """Run a command through a gateway, with the application's admin key."""
-        await _run(arguments, f"--url={self.nodes[0].gateway}", TORPOR_KEY=self.key)
+        await run_torpor(arguments, f"--url={self.nodes[0].gateway}", TORPOR_KEY=self.key)
 
     async def _operate(self, *arguments: object) -> None:
         """Run a command on a node, as its operator."""
-        await _run(arguments, f"--data-dir={self.nodes[0].data}")
+        await run_torpor(arguments, f"--data-dir={self.nodes[0].data}")
 
     # Comparisons with plain SQLite. Except for those of a few rows, they are outside the steps.
 
@@ -377,10 +374,7 @@ async def _use_neighbour(database: AsyncDatabase, requests: _Requests) -> None:
 async def _started(directory: Path, megabytes: int) -> AsyncGenerator[list[Node]]:
     """Start the cluster. Its last node has a disk that can lose power."""
     await trio.run_process(["ip", "link", "set", "lo", "up"])
-    await trio.Path(directory, "bucket").mkdir()
-    secret = trio.Path(directory, "bucket.secret")
-    await secret.touch(0o600)
-    await secret.write_text(secrets.token_hex(32))
+    await systems.create_bucket(directory)
     size = disks.SIZE + _DISK_PER_TENANT * megabytes * 10**6
     with disks.disk(directory / "disk", size, can_slow_down=False) as disk:
         async with cluster(
@@ -389,28 +383,9 @@ async def _started(directory: Path, megabytes: int) -> AsyncGenerator[list[Node]
             replayed=False,  # A recording cannot be replayed if a cut has taken a part of it.
             disks=[None] * (_NODES - 1) + [disk],
             each=[_own_settings() for _ in range(_NODES)],
-            **_shared_settings(directory),
+            **systems.defaults_with_bucket(directory),
         ) as nodes:
             yield nodes
-
-
-def _shared_settings(directory: Path) -> dict[str, Any]:
-    """Return the bucket, and the defaults in place of the launcher's settings for tests."""
-    database, discovery = DatabaseSettings(), DiscoverySettings()
-    return {
-        "history": {
-            "url": str(directory / "bucket"),
-            "secret_file": str(directory / "bucket.secret"),
-        },
-        "database": {
-            "replication_factor": database.replication_factor,
-            "max_databases": database.max_databases,
-        },
-        "discovery": {
-            "health_check_interval": f"{discovery.health_check_interval}s",
-            "discovery_interval": f"{discovery.discovery_interval}s",
-        },
-    }
 
 
 def _own_settings() -> Settings:
@@ -421,13 +396,3 @@ def _own_settings() -> Settings:
 async def _in_thread(function: Callable[..., Any], *arguments: object) -> Any:
     """Call a function that blocks, while the neighbour goes on."""
     return await trio.to_thread.run_sync(function, *arguments)
-
-
-async def _run(arguments: tuple[object, ...], cluster_option: str, **variables: str) -> None:
-    """Run ``torpor``. Raises :class:`BenchFailed`."""
-    words = [str(argument) for argument in arguments]
-    run = partial(run_command, [cluster_option, *words], os.environ | variables)
-    code, output, errors = await trio.to_thread.run_sync(run, abandon_on_cancel=True)
-    if code != 0:
-        text = " ".join((output + errors).split())[-400:]
-        raise BenchFailed(f"torpor {' '.join(words)} ended with {code}: {text}")

@@ -3,9 +3,11 @@ benchmark, so that a failure is never timed as a success."""
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,6 +19,7 @@ from rich.console import Console
 from runtime.cli.spawned.cluster import node_rpc
 from tests.bench.baseline import CREATE
 from tests.bench.figures import BenchFailed
+from tests.fork_server import run_command
 from tests.launcher import APP, Node, cluster
 
 TRIES: Final = 5
@@ -123,6 +126,16 @@ async def until(holds: Callable[[], bool], within: float, otherwise: str) -> Non
         return holds()
 
     await eventually(seen, within, otherwise, _POLL_INTERVAL)
+
+
+async def run_torpor(arguments: tuple[object, ...], cluster_option: str, **variables: str) -> None:
+    """Run ``torpor``. Raises :class:`BenchFailed`."""
+    words = [str(argument) for argument in arguments]
+    run = partial(run_command, [cluster_option, *words], os.environ | variables)
+    code, output, errors = await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+    if code != 0:
+        text = " ".join((output + errors).split())[-400:]
+        raise BenchFailed(f"torpor {' '.join(words)} ended with {code}: {text}")
 
 
 @asynccontextmanager

@@ -85,7 +85,7 @@ class Meter:
             began = time.monotonic()
             yield remarks
             seconds = time.monotonic() - began
-            await self._settle()
+            await self.settle()
             nursery.cancel_scope.cancel()
         cpu_after, written_after = self.sample()
         stored = self._fullest_disk()
@@ -112,7 +112,8 @@ class Meter:
             self._peak = max(self._peak, self._fullest_disk())
             await trio.sleep(_SAMPLE_S)
 
-    async def _settle(self) -> None:
+    async def settle(self) -> None:
+        """Wait until the nodes have finished their work in the background."""
         pids = [node.pid for node in self.nodes if node.running]
         with trio.move_on_after(self.settle_s):
             while await systems.cores_of(pids, 2 * _SAMPLE_S) > _CALM_CORES:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import secrets
 import shutil
 import sys
 import time
@@ -28,6 +29,7 @@ from attrs import Factory, define, field
 
 from runtime.cli.spawned.cluster import formed
 from runtime.cli.spawned.node import Start, command
+from runtime.common.settings.sections import DatabaseSettings, DiscoverySettings
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from tests.bench import postgres, traffic
 from tests.bench.baseline import CREATE
@@ -386,5 +388,32 @@ def ports() -> Settings:
             "port_range_http_end": block.http[1],
             "port_range_raft_start": block.raft[0] + 1,
             "port_range_raft_end": block.raft[1],
+        },
+    }
+
+
+async def create_bucket(directory: Path) -> None:
+    """Create the bucket and the secret that :func:`defaults_with_bucket` names."""
+    await trio.Path(directory, "bucket").mkdir()
+    secret = trio.Path(directory, "bucket.secret")
+    await secret.touch(0o600)
+    await secret.write_text(secrets.token_hex(32))
+
+
+def defaults_with_bucket(directory: Path) -> dict[str, Any]:
+    """Return the bucket, and the defaults in place of the launcher's settings for tests."""
+    database, discovery = DatabaseSettings(), DiscoverySettings()
+    return {
+        "history": {
+            "url": str(directory / "bucket"),
+            "secret_file": str(directory / "bucket.secret"),
+        },
+        "database": {
+            "replication_factor": database.replication_factor,
+            "max_databases": database.max_databases,
+        },
+        "discovery": {
+            "health_check_interval": f"{discovery.health_check_interval}s",
+            "discovery_interval": f"{discovery.discovery_interval}s",
         },
     }

@@ -12,6 +12,8 @@ import pytest
 from runtime.cli.spawned.node import NodeDidNotStart, port_blocks
 from tests.bench.command import bench
 from tests.bench.figures import Figure, Objective, as_json, broken
+from tests.bench.scale import OPERATIONS
+from tests.bench.visitors import MODELS
 from tests.cli.spawned.leftovers import REPOSITORY, leftovers
 from tests.waits import until
 
@@ -47,16 +49,38 @@ async def test_R40_R42_R43_R63_lifecycle_benchmark_counts_the_messages_of_real_n
 
 
 @pytest.mark.real
-@pytest.mark.slow
-@pytest.mark.long
-async def test_R63_R65_scale_benchmark_joins_a_node_to_many_databases_and_its_recordings_replay(
+async def test_R63_scale_benchmark_takes_real_clones_through_every_operation(
     tmp_path: Path,
 ) -> None:
-    code, report = await bench(tmp_path, "scale", "--databases", "1500", "--window", "1")
+    """The start fails unless the clones have seals, and the repair unless they have histories."""
+    options = "--tenants 12 --rate 2 --seconds 1 --settle 0"
+    code, report = await bench(tmp_path, "scale", *options.split())
     assert code == 0, report
     figures = report["figures"]
-    assert figures["steps_left_out"]["value"] == 0
-    assert all(figures[name]["value"] > 0 for name in ("first_query", "longest_step", "join"))
+    # The last read of every tenant follows the restore, so its rows have come from the bucket.
+    assert figures["12_wrong_results"]["value"] == 0
+    costs = {name: figures[f"12_{name}"] for name in OPERATIONS}
+    assert all(cost["value"] > 0 and cost["cpu_s"] > 0 for cost in costs.values()), costs
+    # The first waves of the rollout wake more tenants than there are models.
+    deploy = costs["deploy"]
+    assert deploy["wakes_by_cluster"] + deploy["wakes_by_visitors"] > len(MODELS)
+    # Each tenant has objects, which are downloaded and uploaded.
+    assert costs["restore"]["bucket_requests"] > 2 * 12
+
+
+@pytest.mark.real
+@pytest.mark.long
+async def test_scale_benchmark_compares_the_chosen_operations_with_the_smallest_fleet(
+    tmp_path: Path,
+) -> None:
+    options = "--tenants 40 12 --operation query --rate 2 --seconds 1 --settle 0"
+    code, report = await bench(tmp_path, "scale", *options.split())
+    assert code == 0, report
+    figures = report["figures"]
+    assert "40_deploy" not in figures
+    small, large = (figures[f"{size}_query_time_per_tenant"] for size in (12, 40))
+    assert (large["beside"], large["accepted"]) == (small["value"], "≤ 1.3")
+    assert "accepted" not in small
 
 
 @pytest.mark.real
