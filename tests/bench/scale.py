@@ -76,6 +76,9 @@ _REBALANCE_AFTER: Final = "5s"
 _FILLED: Final = 0.75
 """A new machine counts as filled at this part of an even share of the replicas. The moves end a
 little short of an even share, and where they do depends on the fleet's size."""
+_SWEEPS_S_PER_TENANT: Final = 0.04
+"""A node may postpone the sweeps that follow its start. So the start is observed for at least this
+long for each tenant, or their costs would count towards a later operation."""
 _WITHIN_S: Final = 3600.0
 _POLL_S: Final = 0.5
 _PROBE_S: Final = 0.01
@@ -207,7 +210,8 @@ class _Fleet:
     async def operate(self) -> None:
         """Run the chosen operations, and fill :attr:`costs`."""
         chosen = self.options.operations
-        await self._measure("start", self._start)
+        sweeps_s = _SWEEPS_S_PER_TENANT * len(self.tenants.names)
+        await self._measure("start", self._start, least_after_s=sweeps_s)
         await self._measure(_VISITORS_ALONE, self._do_nothing)
         if "deploy" in chosen:
             await self._measure("deploy", self._deploy)
@@ -307,7 +311,9 @@ class _Fleet:
 
     # The measurement.
 
-    async def _measure(self, name: str, operation: Callable[[_Cost], Awaitable[None]]) -> None:
+    async def _measure(
+        self, name: str, operation: Callable[[_Cost], Awaitable[None]], *, least_after_s: float = 0
+    ) -> None:
         """Run an operation under visitors. Its cost is printed at once, because a later one may
         fail."""
         cost = self.costs[name] = _Cost()
@@ -322,7 +328,7 @@ class _Fleet:
                 await operation(cost)
                 cost.seconds = time.monotonic() - began
                 cost.ended = time.time()
-                await trio.sleep(self.options.after_s)
+                await trio.sleep(max(self.options.after_s, least_after_s))
             await self._put_all_to_sleep()
             await self.meter.settle()
             nursery.cancel_scope.cancel()
