@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
-from types import SimpleNamespace
 from typing import Any, Literal
 
 from tests.simulation.scheduling import block
@@ -69,12 +68,12 @@ class Client:
     def delete(self, path: str) -> None:
         self._serve(f"delete {path}", lambda: self._objects.pop(path, None))
 
-    def list(self, folder: str) -> SimpleNamespace:
+    def list(self, folder: str, **_: object) -> Iterator[Sequence[dict[str, Any]]]:
         def below() -> list[dict[str, Any]]:
             return [
                 {"path": path, "size": len(data), "last_modified": time}
-                for path, (data, time) in self._objects.items()
+                for path, (data, time) in sorted(self._objects.items())
                 if path.startswith(f"{folder}/")
             ]
 
-        return SimpleNamespace(collect=lambda: self._serve(f"list {folder}", below))
+        yield self._serve(f"list {folder}", below)

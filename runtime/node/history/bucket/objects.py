@@ -37,6 +37,8 @@ TIMEOUT: Final = 30.0
 """The timeout of one request to the bucket, in seconds. Large objects are transferred in several
 requests."""
 _PART: Final = 8 << 20
+_PAGE: Final = 1000
+"""How many objects S3 lists in one response."""
 _DRAFT: Final = "#1"
 """The suffix of an object's file while it is being written, if the bucket is a local directory.
 obstore leaves such files out of its listings."""
@@ -206,29 +208,31 @@ class Objects:
 
     def list(self, folder: str) -> Sequence[Stored]:
         """Return all objects below ``folder``, sorted by name."""
+        return sorted(self.stream(folder))
+
+    def stream(self, folder: str) -> Iterator[Stored]:
+        """Yield all objects below ``folder`` in the bucket's own order, with only one page of the
+        listing in memory."""
         with self._request("list"):
             # obstore's types name Arrow, which is not installed.
-            listing = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
+            pages = self._store.list(self._path(folder), chunk_size=_PAGE)  # pyright: ignore[reportUnknownMemberType]
+            for number, page in enumerate(pages):
+                if number:
+                    self.requests["list"] += 1
+                for metadata in page:
+                    name = metadata["path"].partition("/")[2]
+                    yield Stored(name, metadata["size"], metadata["last_modified"].timestamp())
             # If the bucket is a directory, another node may have renamed a file into place without
             # having synced the folder yet. Sync it, because the caller may delete older copies on
             # the strength of this listing.
             self._sync(folder)
-        return sorted(
-            Stored(
-                metadata["path"].partition("/")[2],
-                metadata["size"],
-                metadata["last_modified"].timestamp(),
-            )
-            for metadata in listing
-        )
-
-    def folders(self, folder: str) -> Sequence[str]:
-        """The names of the folders directly in ``folder``."""
-        return self._folders(self._path(folder))
 
     def clusters(self) -> Sequence[str]:
         """The ids of all clusters that have a prefix below the URL."""
-        return [name for name in self._folders(None) if _CLUSTER.fullmatch(name)]
+        with self._request("list"):
+            paths = self._store.list_with_delimiter(None)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
+        names = sorted(path.rpartition("/")[2] for path in paths)
+        return [name for name in names if _CLUSTER.fullmatch(name)]
 
     def delete(self, names: Iterable[str]) -> None:
         """Durably delete these objects. One that is gone already is no error."""
@@ -253,11 +257,6 @@ class Objects:
         if self._directory is not None:
             with suppress(FileNotFoundError):
                 sync_foreign_directory(self._directory / self._path(folder))
-
-    def _folders(self, prefix: str | None) -> Sequence[str]:
-        with self._request("list"):
-            paths = self._store.list_with_delimiter(prefix)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
-        return sorted(path.rpartition("/")[2] for path in paths)
 
     def _path(self, name: str) -> str:
         return f"{self.cluster}/{name}"

@@ -18,6 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -110,6 +111,18 @@ class Prefix:
                 listing.setdefault(segment, []).append(stored)
         self.growth.listed(history, len(listing))
         return listing
+
+    def histories(self) -> Iterator[tuple[str, list[Segment]]]:
+        """Yield each history with its segments, from a single listing of the bucket. A history with
+        an unreadable object is left out, so that the caller uses :meth:`listing` for it. If the
+        bucket does not list a folder's objects together, a history is yielded in several parts."""
+        damaged = {_history_of(name) for name in [*self.unreadable] if name.startswith("db/")}
+        listing = self.objects.stream("db")
+        for history, objects in groupby(listing, key=lambda stored: _history_of(stored.name)):
+            if history not in damaged:
+                segments = parse_all({stored.stem for stored in objects})
+                self.growth.listed(history, len(segments))
+                yield history, segments
 
     def put(self, history: str, segment: Segment, path: Path, *, read_back: bool = False) -> None:
         """Upload a segment's file, and delete any unreadable copies of it. The file is verified
@@ -316,6 +329,11 @@ class Prefix:
         for name in names:
             self.objects.delete([name])
             self.unreadable.pop(name, None)
+
+
+def _history_of(name: str) -> str:
+    """Return the history to which the object with this name belongs, which is in ``db/``."""
+    return name.split("/")[1]
 
 
 def pack(value: object) -> bytes:

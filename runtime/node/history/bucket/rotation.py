@@ -13,7 +13,8 @@ See ``specs/design/backup.md#rotating-the-secret``.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -32,6 +33,11 @@ from torpor.backoff import Backoff
 
 _POLL_S: Final = 2.0
 _BACKOFF_MAX_S: Final = 600.0
+_FOLDERS: Final = ("catalog", "journal", "restored", "audit", "db")
+"""All folders of a backup, in the order in which to encrypt them again. The catalog comes first,
+because a node that restarts encrypts with the catalog's key."""
+_BATCH: Final = 1000
+"""How many objects of an old key are taken from a listing at a time."""
 _COUNTING: Final = "The objects of the backup that need an older key are being counted"
 _KEEP: Final = "Keep all keys in history.secret_file."
 
@@ -119,7 +125,7 @@ class SecretRotation(Service):
         """Encrypt again, with the new key, all objects that have an old one. The rotation is
         complete only when a call finds no such object. Raises ``HistoryError`` and OSError."""
         self._report(_COUNTING, _KEEP)
-        counts = {folder: len(await self._outdated(folder)) for folder in await self._folders()}
+        counts = {folder: await thread(self._count, folder) for folder in _FOLDERS}
         remaining = sum(counts.values())
         if not remaining:
             self._is_complete = True
@@ -131,29 +137,29 @@ class SecretRotation(Service):
             return
         failure = None
         for folder in (folder for folder, count in counts.items() if count):
-            for stored in await self._outdated(folder):
-                self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
-                try:
-                    await self._bucket.reencrypt(stored)
-                except Missing:
-                    pass  # A compaction has deleted the object meanwhile.
-                except (Damaged, WrongSecret) as error:
-                    failure = error
-                    continue
-                remaining -= 1
+            outdated = self._outdated(folder)
+            while batch := await thread(list[Stored], islice(outdated, _BATCH)):
+                for stored in batch:
+                    self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
+                    try:
+                        await self._bucket.reencrypt(stored)
+                    except Missing:
+                        pass  # A compaction has deleted the object meanwhile.
+                    except (Damaged, WrongSecret) as error:
+                        failure = error
+                        continue
+                    remaining -= 1
         if failure is not None:
             raise HistoryError(f"{remaining} objects cannot be rewritten, for example: {failure}")
         self._report(_COUNTING, _KEEP)
 
-    async def _folders(self) -> list[str]:
-        """Return all folders of this cluster's backup, in the order in which to encrypt them again.
-        The catalog comes first, because a node that restarts encrypts with the catalog's key."""
-        histories = await thread(self._objects.folders, "db")
-        return ["catalog", "journal", "restored", "audit", *(f"db/{name}" for name in histories)]
+    def _outdated(self, folder: str) -> Iterator[Stored]:
+        """Yield the objects below ``folder`` that have an old key. The iterator blocks."""
+        key_id = self._secret.id.hex()
+        return (stored for stored in self._objects.stream(folder) if stored.key_id != key_id)
 
-    async def _outdated(self, folder: str) -> list[Stored]:
-        listing = await thread(self._objects.list, folder)
-        return [stored for stored in listing if stored.key_id != self._secret.id.hex()]
+    def _count(self, folder: str) -> int:
+        return sum(1 for _ in self._outdated(folder))
 
     def _report(self, summary: str, detail: str) -> None:
         self._finding = Finding("warning", "backup-secret", summary, detail)

@@ -996,7 +996,7 @@ class Bucket(Service):
         scratch = self._directory / _SURVEY
         self._directory.mkdir(mode=0o700, exist_ok=True)
         try:
-            return backup.survey(self._prefix, scratch, lambda _: None, parallel=False)
+            return backup.survey(self._prefix, scratch, lambda _: None)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
 

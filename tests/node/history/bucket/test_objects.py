@@ -35,7 +35,7 @@ def test_H8_second_put_of_an_object_name_does_not_overwrite_the_first(url: str) 
     objects.put("db/xy/one", [b"of another"])
     found = objects.list("db/x")
     assert sorted(map(objects.read, found)) == [b"first", b"second"]
-    assert (objects.clusters(), objects.folders("db")) == ([CLUSTER], ["x", "xy"])
+    assert objects.clusters() == [CLUSTER]
     objects.delete(names + names)
     assert objects.list("db/x") == []
     with pytest.raises(Missing, match=found[0].name):

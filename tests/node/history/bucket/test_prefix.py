@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -198,6 +199,61 @@ def test_object_that_cannot_be_downloaded_now_is_not_left_out(
     monkeypatch.setattr(Objects, "read", read_while_unmounted)
     with pytest.raises(Unavailable, match="not a directory"):
         survey(prefix, tmp_path)
+
+
+def test_survey_lists_the_bucket_once_and_not_for_each_database(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    """The listing has two pages."""
+    keys = [f"aa-{number}-x" for number in range(400)]
+    prefix.update(Catalog({key: database(key, key=key) for key in keys}))
+    for key in keys:
+        folder = Path(prefix.objects.url, CLUSTER, "db", key)
+        folder.mkdir(parents=True)
+        for segment in (link(key), *(Segment(key, 1, n, n + 1, "writes", n) for n in (1, 2))):
+            (folder / f"{segment.name}~0").touch()
+    prefix.objects.requests.clear()
+    assert survey(prefix, tmp_path) == (dict.fromkeys(keys, "1.3"), [])
+    assert prefix.objects.requests.total() < len(keys) / 50
+
+
+@pytest.mark.parametrize("fault", ["unordered", "merged meanwhile"])
+def test_survey_is_not_misled_by_a_listing_that_is_unordered_or_not_atomic(
+    prefix: Prefix, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    prefix.update(Catalog({ONE: database("a"), TWO: database("b", key=TWO)}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(4, 6), writes(6, 8), link(TWO))
+    stream = Objects.stream
+    middle = prefix.listing(ONE)[span(4, 6)][0]
+    last = prefix.listing(ONE)[span(6, 8)][0]
+
+    def faulty(objects: Objects, folder: str) -> Iterator[Stored]:
+        listing = sorted(stream(objects, folder))
+        if folder == "db" and fault == "unordered":
+            listing.remove(last)
+            listing.append(last)
+        elif folder == "db":
+            listing.remove(middle)
+        return iter(listing)
+
+    monkeypatch.setattr(Objects, "stream", faulty)
+    assert survey(prefix, tmp_path) == ({"a": "1.8", "b": "1.1"}, [])
+
+
+def test_survey_does_not_count_a_damaged_segment_and_notices_its_deletion(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    prefix.update(Catalog({ONE: database("a")}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(4, 8))
+    copies = prefix.listing(ONE)[span(4, 8)]
+    damage(directory, copies[0].name)
+    with pytest.raises(BucketError, match="is damaged"):
+        prefix.get(copies, None)
+    ((_, origin),) = backup.survey(prefix, tmp_path / "spool", lambda _: None).databases
+    assert origin.position == Position(1, 4)
+    prefix.objects.delete([copies[0].name])
+    backup.survey(prefix, tmp_path / "spool", lambda _: None)
+    assert prefix.unreadable == {}
 
 
 def checkpoint(index: int, own: str, parent: str = "", history: str = ONE) -> Segment:
