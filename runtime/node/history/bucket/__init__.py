@@ -2,7 +2,7 @@
 
     CLUSTER/db/INCARNATION/SEGMENT~RANDOM   the files of ``history/INCARNATION/``
     CLUSTER/journal/TIME~RANDOM             the newest writes of all databases that run on one node
-    CLUSTER/catalog/TIME~RANDOM             names, generations, settings, keys, limits and drops
+    CLUSTER/catalog/TIME[-BITS]~RANDOM      one shard of the names, settings, keys, limits and drops
     CLUSTER/restored/CLUSTER~RANDOM         names the cluster from which this one was restored
     CLUSTER/audit/PEER/TIMES~RANDOM         entries of one node's audit log
 

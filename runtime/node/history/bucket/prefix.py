@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
+from itertools import groupby, product
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -27,7 +27,7 @@ import zstandard
 
 from protocol.wire.records import Origin, Position
 from runtime.common.pages.compression import decompress
-from runtime.node.history.bucket.catalog import Catalog
+from runtime.node.history.bucket.catalog import ENTRIES, Catalog, hash_of, shard_of
 from runtime.node.history.bucket.encryption import BLOCK, Damaged, Secret, WrongSecret
 from runtime.node.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
 from runtime.node.history.compaction import Growth
@@ -40,8 +40,11 @@ BATCH: Final = 16 << 20
 object is collected or the journal is read."""
 _LARGEST: Final = 1 << 30
 """The maximum size in bytes of a journal object or a catalog after decompression."""
+_ENTRY_BYTES: Final = 1000
+"""The approximate size of a catalog entry, with which it counts towards :data:`BATCH`."""
 _RELISTS: Final = 5
 _COUNTED: Final = re.compile(r"\w+-(?P<count>[0-9]+)-(?P<node>\w+)")
+_SHARD: Final = re.compile(r"\w+-(?P<bits>[01]{1,64})")
 
 T = TypeVar("T")
 
@@ -98,6 +101,12 @@ class Prefix:
         """The error message for each object, by name, that could not be decrypted or decoded.
         Listings omit such an object until it is read successfully, so a member uploads its segment
         again."""
+        self.moved: list[Catalog] = []
+        """The catalog changes that :meth:`compact` has moved out of the journal. The node removes
+        them when it has learned them."""
+        self.has_lost_shard = False
+        """Whether :meth:`update` has had to replace a shard that was missing or unreadable. The
+        node resets this when it has found out which entries to send again."""
 
     # Segments.
 
@@ -193,7 +202,7 @@ class Prefix:
                     if (count := entry.catalog.counts.get(store, 0)) > known:
                         return count
         # Read the catalog after the journal, because the journal is compacted into it.
-        count = self.catalog()[0].counts.get(store, 0)
+        count = self.catalog(hash_of(store))[0].counts.get(store, 0)
         return count if count > known else None
 
     def journal(self) -> list[Stored]:
@@ -216,6 +225,7 @@ class Prefix:
                     joined.serials += entry.serials
                     joined.catalog.merge(entry.catalog)
                     size += sum(entry_range.size for entry_range in entry.ranges)
+                    size += _ENTRY_BYTES * len(entry.catalog)
             if size >= BATCH:
                 yield group, joined
                 group = []
@@ -256,60 +266,135 @@ class Prefix:
             }
             if entry.catalog:
                 self.update(entry.catalog)
+                self.moved.append(entry.catalog)
             self._delete(stored.name for stored in group)
         return new
 
     # The catalog.
 
-    def catalog(self) -> tuple[Catalog, list[Stored]]:
-        """Read all catalog objects, and return their merged contents and the objects that were
-        read. Changes that are still only in the journal are not included. Raises
-        :class:`WrongSecret` if the secret decrypts none of them."""
+    def catalog(self, within: str = "") -> tuple[Catalog, list[str]]:
+        """Read the catalog's shards for the hashes that begin with the bits ``within``, by default
+        all. Returns their entries, and the shards that are missing or unreadable. Changes that are
+        still only in the journal are not included. Raises :class:`WrongSecret` if a shard needs
+        another secret."""
+        catalog = Catalog()
+        lost: list[str] = []
+        wanted = [within]
         for _ in range(_RELISTS):
-            catalog = Catalog()
-            readable = list[Stored]()
-            wrong_secret = None
-            # If an object is missing, another node has replaced it, and the folder is listed again.
-            with suppress(Missing):
-                for stored in self.objects.list("catalog"):
-                    try:
-                        catalog.merge(unpack(self.objects.read(stored), Catalog, stored))
-                        readable.append(stored)
-                    except (Damaged, WrongSecret) as error:
-                        self.unreadable[stored.name] = str(error)
-                        wrong_secret = error if isinstance(error, WrongSecret) else wrong_secret
-                if wrong_secret is not None and not readable:
-                    raise wrong_secret
-                return catalog, readable
+            replaced: list[str] = []
+            for shard, objects in self._shards(self.objects.list).items():
+                if not any(shard.startswith(bits) or bits.startswith(shard) for bits in wanted):
+                    continue
+                try:
+                    entries, readable = self._read_shard(objects)
+                except Missing:
+                    # Another node has replaced an object. The next listing shows its successor.
+                    replaced.append(shard)
+                    continue
+                catalog.merge(entries)
+                if not readable:
+                    lost.append(shard)
+            if not replaced:
+                return catalog, lost
+            wanted = replaced
         raise Unavailable(f"the catalog in {self.objects.url} changes too fast to be read")
 
     def use_key_of_catalog(self) -> None:
         """Choose the key for new objects: the first of the secret's keys that decrypts a catalog in
         the bucket. During a rotation, other nodes may not have the newer keys yet."""
         secret = self.objects.secret
-        for key in secret.keys if secret.others else ():
+        if not secret.others:
+            return
+        # The shards may have different keys, and every node can read each of them. So the first
+        # shard that exists decides.
+        listing = self._shards(self.objects.list)
+        shard = next((shard for shard, objects in listing.items() if objects), "")
+        for key in secret.keys:
             with suppress(WrongSecret):
-                Prefix(self.objects.with_secret(Secret(key))).catalog()
+                Prefix(self.objects.with_secret(Secret(key))).catalog(shard)
                 others = tuple(other for other in secret.keys if other != key)
                 self.objects.secret = Secret(key, others)
                 return
 
-    def update(self, changes: Catalog, forget: Collection[str] = ()) -> Catalog:
-        """Merge ``changes`` into the bucket's catalog, replace the catalog objects by a single one,
-        and return the result. The dropped incarnations in ``forget`` are removed from it. If there
-        is no catalog, even an empty one is written, so that other nodes can check their secret
-        against it."""
-        catalog, old_objects = self.catalog()
+    def update(self, changes: Catalog, forget: Collection[str] = ()) -> None:
+        """Merge ``changes`` into the bucket's catalog, and remove the dropped incarnations in
+        ``forget`` from it. Only the shards of those entries are rewritten, and any that does not
+        consist of exactly one object. So a missing shard is written even if it is empty, and other
+        nodes can check their secret against it."""
+        for _ in range(_RELISTS):
+            listing = self._shards(self._list)
+            shards = [*listing]
+            parts = changes.split(shards)
+            forgetting = {shard_of(incarnation, shards) for incarnation in forget}
+            changes = Catalog()
+            is_complete = True
+            for shard, objects in listing.items():
+                part = parts.pop(shard)
+                if part or shard in forgetting or len(objects) != 1:
+                    try:
+                        self._update_shard(shard, objects, part, forget)
+                    except Missing:
+                        # Another node has replaced an object. The next listing shows its successor.
+                        changes.merge(part)
+                        is_complete = False
+            if is_complete:
+                return
+        raise Unavailable(f"the catalog in {self.objects.url} changes too fast to be updated")
+
+    def _update_shard(
+        self, shard: str, objects: list[Stored], changes: Catalog, forget: Collection[str]
+    ) -> None:
+        """Replace the objects of a shard by one that also has ``changes``, or by several smaller
+        shards if it has too many entries. Raises :class:`Missing` before it changes anything."""
+        catalog, readable = self._read_shard(objects)
+        if not readable or readable != objects:
+            self.has_lost_shard = True
         changed = bool(catalog.merge(changes))
-        forgotten = [
-            catalog.dropped.pop(incarnation)
-            for incarnation in forget
-            if incarnation in catalog.dropped
-        ]
-        if changed or forgotten or len(old_objects) != 1:
-            self.objects.put(f"catalog/{timestamp()}", [pack(catalog)])
-            self._delete(stored.name for stored in old_objects)
-        return catalog
+        forgotten = catalog.dropped.keys() & forget
+        for incarnation in forgotten:
+            del catalog.dropped[incarnation]
+        if not changed and not forgotten and len(readable) == 1:
+            return
+        more_bits = (len(catalog) // ENTRIES).bit_length()
+        parts = catalog.split([shard + "".join(bits) for bits in product("01", repeat=more_bits)])
+        catalog.clear()
+        for bits, part in parts.items():
+            self.objects.put(f"catalog/{timestamp()}-{bits}".removesuffix("-"), [pack(part)])
+            part.clear()
+        # Delete the old objects only now, because each may have entries of every new one.
+        self._delete(stored.name for stored in readable)
+
+    def _shards(self, list_folder: Callable[[str], Sequence[Stored]]) -> dict[str, list[Stored]]:
+        """List the catalog with ``list_folder``, and return its shards with their objects."""
+        listing = list_folder("catalog")
+        shards = dict(_grouped(listing, ""))
+        if not all(shards.values()):
+            # List again, because a listing is not atomic. If another node replaces an object
+            # meanwhile, one listing may miss both the old object and the new one.
+            shards = dict(_grouped(sorted({*listing, *list_folder("catalog")}), ""))
+        return shards
+
+    def _read_shard(self, objects: Iterable[Stored]) -> tuple[Catalog, list[Stored]]:
+        """Return the merged entries of a shard's objects, and the objects that could be read.
+        Raises :class:`Missing`, and :class:`WrongSecret` if the secret decrypts none of them."""
+        catalog = Catalog()
+        readable = list[Stored]()
+        errors: dict[str, Damaged | WrongSecret] = {}
+        for stored in objects:
+            try:
+                catalog.merge(unpack(self.objects.read(stored), Catalog, stored))
+            except (Damaged, WrongSecret) as error:
+                errors[stored.name] = error
+            else:
+                readable.append(stored)
+                self.unreadable.pop(stored.name, None)
+        # Raise before the objects count as unreadable. Otherwise the next update would take their
+        # shard for missing, and write it with the wrong secret.
+        for error in errors.values():
+            if isinstance(error, WrongSecret) and not readable:
+                raise error
+        self.unreadable.update({name: str(error) for name, error in errors.items()})
+        return catalog, readable
 
     def _list(self, folder: str) -> list[Stored]:
         listing = self.objects.list(folder)
@@ -329,6 +414,24 @@ class Prefix:
         for name in names:
             self.objects.delete([name])
             self.unreadable.pop(name, None)
+
+
+def _grouped(objects: Sequence[Stored], shard: str) -> Iterator[tuple[str, list[Stored]]]:
+    """Divide ``shard`` into the smallest shards of which each has all objects that may store its
+    entries, and yield them in order. A shard without an object is missing. One with several was
+    written by two nodes at once, or its replacement has not finished."""
+    if not objects or any(_bits(stored) == shard for stored in objects):
+        yield shard, [*objects]
+        return
+    for half in (f"{shard}0", f"{shard}1"):
+        yield from _grouped([stored for stored in objects if _bits(stored).startswith(half)], half)
+
+
+def _bits(stored: Stored) -> str:
+    """Return the shard that an object of the catalog stores. Releases before 0.7.0 name none, and
+    write the whole catalog."""
+    named = _SHARD.fullmatch(stored.stem)
+    return named["bits"] if named else ""
 
 
 def _history_of(name: str) -> str:

@@ -188,6 +188,7 @@ class Bucket(Service):
             partial(self._try, "journal"),
         )
         self._journal.changes.profile = profile
+        node.on_record.append(self._journal.changes.record_changed)
         self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
         self._tried = trio.Event()
@@ -265,7 +266,7 @@ class Bucket(Service):
         for scratch in (restore_test.SCRATCH, rewriting.SCRATCH, _SURVEY):
             shutil.rmtree(self._directory / scratch, ignore_errors=True)
         self._prefix.use_key_of_catalog()
-        known = self._journal.changes.known = self._prefix.update(Catalog())
+        known = self._journal.changes.known = self._stored_catalog()
         try:
             stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
         except (OSError, msgspec.MsgspecError):
@@ -274,6 +275,13 @@ class Bucket(Service):
         # stored list of uploads is wrong.
         if known or self._prefix.journal():
             self._uploaded = stored
+
+    def _stored_catalog(self) -> Catalog:
+        """Read the catalog without the journal, and replace any shard that is gone. This blocks."""
+        catalog, lost_shards = self._prefix.catalog()
+        if lost_shards:
+            self._prefix.update(Catalog())
+        return catalog
 
     async def flush(self) -> None:
         """Upload the newest writes to the journal, and save the list of uploads. This is called
@@ -323,6 +331,8 @@ class Bucket(Service):
             return "this node has not read the bucket since it started"
         if self._state.syncing:
             return "this node has not merged the directories of a majority"
+        if self._journal.changes.is_behind:
+            return "this node is still comparing its directory with the bucket's catalog"
         return self._lag.unknown
 
     @property
@@ -726,9 +736,9 @@ class Bucket(Service):
                 if now - stored.time > self._age * (2 - stored.stem.endswith(node))
             ]
             self._expire_again(self._prefix.compact(old, self._erased))
-            if old or self._prefix.unreadable:
-                # The update also repairs a catalog that was lost.
-                stored.merge(self._prefix.update(known))
+            if self._prefix.unreadable:
+                # The update notices if an operator has deleted an unreadable shard.
+                self._prefix.update(Catalog())
             left = len(old) < len(journal_objects) or bool(self._prefix.unreadable)
 
         while True:
@@ -737,11 +747,16 @@ class Bucket(Service):
                 sent = self._journal.sent
                 left = True
                 async with self._compacting:
-                    known = self._journal.changes.known.copy()
-                    stored = Catalog()
                     await self._try("compaction", compact)
-                    self._journal.changes.learn(stored)
                 await self._save_stale()
+            while self._prefix.moved:
+                await self._journal.changes.learn(self._prefix.moved.pop())
+            if self._prefix.has_lost_shard:
+                try:
+                    await self.catalog(0)
+                except (HistoryError, OSError) as error:
+                    self._fail("compaction", error)
+                    left = True
             live = self._node.live()
 
     def _expire_again(self, new: Iterable[Segment]) -> None:
@@ -773,18 +788,28 @@ class Bucket(Service):
         await self._opened()
         async with self._compacting:
             if (now := trio.current_time()) >= self._catalog_read + max_age:
-                self._journal.changes.compare(await thread(self._read_catalog))
+                changes = self._journal.changes
+                new, lost = await thread(self._compare_catalog, changes.known.copy())
+                await changes.learn(new)
+                await changes.resend(lost)
                 self._catalog_read = now
         return self._journal.changes.known
 
-    def _read_catalog(self) -> Catalog:
-        catalog = Catalog()
+    def _compare_catalog(self, known: Catalog) -> tuple[Catalog, Catalog]:
+        """Read the journal and the catalog. Returns the entries that ``known`` lacks, and those
+        that the bucket lacks. This blocks, and empties ``known``."""
+        recent = Catalog()
         for _, entry in self._prefix.batches(self._prefix.journal()):
-            catalog.merge(entry.catalog)
-        # Read the catalog after the journal, because the journal is compacted into it. The update
-        # also replaces a catalog that is gone.
-        catalog.merge(self._prefix.update(Catalog()))
-        return catalog
+            recent.merge(entry.catalog)
+        # Read the catalog after the journal, because the journal is compacted into it.
+        stored = self._stored_catalog()
+        self._prefix.has_lost_shard = False
+        stored.merge(recent)
+        new = known.merge(stored)
+        lost = stored.merge(known)
+        for catalog in (recent, stored, known):
+            catalog.clear()
+        return new, lost
 
     async def newest(self, incarnation: str) -> Position | None:
         """Return the newest position of a database that the bucket can restore, or None if there is
@@ -829,7 +854,7 @@ class Bucket(Service):
         try:
             await self._opened()
             async with self._journal.lock:
-                self._journal.changes.learn(drop)
+                await self._journal.changes.learn(drop.copy())
                 self._journal.omit(incarnation)
             async with self._locks(incarnation), self._compacting:
                 await thread(erase)
@@ -973,16 +998,9 @@ class Bucket(Service):
             sent[key] = max(
                 sent.get(key, NOTHING), span.sent if span.after < span.sent else NOTHING
             )
-        survey = await thread(self._read_survey, self._reserve.spare())
-        heads = {origin.history: origin.position for _, origin in survey.databases}
-        incomplete = [
-            key for key in self._state.replicas if heads.get(key, NOTHING) < sent.get(key, NOTHING)
-        ]
-        losses = survey.losses + [
-            f"{database.app}/{database.name} ends at {origin.position}, before its last writes"
-            for database, origin in survey.databases
-            if origin.history in incomplete
-        ]
+        losses, behind = await thread(self._read_survey, self._reserve.spare(), sent)
+        incomplete = [key for key in behind if key in self._state.replicas]
+        losses += [loss for key in incomplete for loss in behind[key]]
         self._losses = [loss for loss in losses if _POSITION.sub("", loss) in self._suspected]
         self._suspected = {_POSITION.sub("", loss) for loss in losses}
         if self._losses:
@@ -990,15 +1008,28 @@ class Bucket(Service):
             for history in incomplete:
                 await self._upload_again(history)
 
-    def _read_survey(self, spare: int) -> backup.Survey:
+    def _read_survey(
+        self, spare: int, sent: dict[str, Position]
+    ) -> tuple[list[str], dict[str, list[str]]]:
+        """Examine the backup. Returns the losses that a restore would report, and the histories
+        that end before their position in ``sent``, each with its further losses. This blocks, and
+        consumes ``sent``."""
         if _SPOOLED * sum(stored.size for stored in self._prefix.journal()) > spare:
             raise HistoryError("this node has too little free disk space to check the backup")
         scratch = self._directory / _SURVEY
         self._directory.mkdir(mode=0o700, exist_ok=True)
         try:
-            return backup.survey(self._prefix, scratch, lambda _: None)
+            survey = backup.survey(self._prefix, scratch, lambda _: None)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
+        behind: dict[str, list[str]] = {}
+        # Free one entry at a time, because freeing all at once would hold the interpreter's lock.
+        while survey.databases:
+            database, origin = survey.databases.pop()
+            if origin.position < sent.pop(origin.history, NOTHING):
+                loss = f"{database.app}/{database.name} ends at {origin.position}"
+                behind[origin.history] = [f"{loss}, before its last writes"]
+        return survey.losses, behind | {key: [] for key, at in sent.items() if at > NOTHING}
 
     async def _test_restore(self, history: str) -> None:
         scratch = self._directory / restore_test.SCRATCH

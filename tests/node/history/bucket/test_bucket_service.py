@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -70,7 +71,9 @@ def start(
     state.syncing = False
     if not state.replicas:
         state.records.clear()
-    node = SimpleNamespace(state=state, live=lambda: {peer}, coordinates=lambda _: False)
+    node = SimpleNamespace(
+        state=state, live=lambda: {peer}, coordinates=lambda _: False, on_record=[]
+    )
     bucket = Bucket(
         objects(directory).with_secret(secret),
         Schedule(lag=10, keep=DAY_S, test_every=0),
@@ -133,7 +136,32 @@ async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
     await away.rename(directory)
     await trio.sleep(35)
     assert bucket.problems() == []
-    assert prefix.update(Catalog()).dropped == {}
+    assert prefix.catalog()[0].dropped == {}
+
+
+@pytest.mark.slow
+async def test_compaction_that_finds_the_catalog_gone_has_its_entries_sent_again(
+    cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    """The node has learned one entry at its start, and the other from a compaction."""
+    prefix = Prefix(objects(directory))
+    prefix.update(Catalog(counts={"at the start": 1}))
+    start(cluster, directory, nursery, [])
+    await trio.sleep(60)
+
+    async def compact(store: str) -> None:
+        prefix.append("other", Entry(catalog=Catalog(counts={store: 1})))
+        for stored in prefix.journal():
+            os.utime(f"{directory}/{prefix.objects.cluster}/{stored.name}", (0, 0))
+        # A journal object that is too young to be compacted keeps the node looking.
+        prefix.append("other", Entry())
+        await trio.sleep(service.JOURNAL_S)
+
+    await compact("later")
+    prefix.objects.delete(stored.name for stored in prefix.objects.list("catalog"))
+    await compact("after the loss")
+    await compact("last")
+    assert prefix.catalog()[0].counts.keys() >= {"at the start", "later", "after the loss"}
 
 
 @pytest.mark.slow

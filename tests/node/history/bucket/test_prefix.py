@@ -240,6 +240,14 @@ def test_survey_is_not_misled_by_a_listing_that_is_unordered_or_not_atomic(
     assert survey(prefix, tmp_path) == ({"a": "1.8", "b": "1.1"}, [])
 
 
+def test_survey_gives_the_time_of_the_newest_write_that_can_be_restored(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    prefix.update(Catalog({ONE: database("a"), TWO: database("b", key=TWO)}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(6, 8), link(TWO), writes(1, 2, TWO))
+    assert backup.survey(prefix, tmp_path / "spool", lambda _: None).newest == 4 / 1e9
+
+
 def test_survey_does_not_count_a_damaged_segment_and_notices_its_deletion(
     prefix: Prefix, directory: str, tmp_path: Path
 ) -> None:
