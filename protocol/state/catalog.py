@@ -51,9 +51,17 @@ class SortedSet:
     def page(self, prefix: str, after: str, limit: int) -> tuple[list[str], bool]:
         """Return the first ``limit`` items that begin with ``prefix`` and are greater than
         ``after``, and whether there are more."""
-        first = max(bisect_left(self._items, prefix), bisect_right(self._items, after))
-        end = bisect_left(self._items, prefix + _AFTER_ALL)
+        first, end = self._span(prefix, after)
         return self._items[first : min(end, first + limit)], first + limit < end
+
+    def count(self, prefix: str, after: str) -> int:
+        """Return how many items begin with ``prefix`` and are greater than ``after``."""
+        first, end = self._span(prefix, after)
+        return max(0, end - first)
+
+    def _span(self, prefix: str, after: str) -> tuple[int, int]:
+        first = max(bisect_left(self._items, prefix), bisect_right(self._items, after))
+        return first, bisect_left(self._items, prefix + _AFTER_ALL)
 
 
 class _Key(NamedTuple):

@@ -447,7 +447,7 @@ async def assemble(
     )
 
     def scanner(program: Program[T, F]) -> Scanner[T, F]:
-        return Scanner(
+        created = Scanner(
             program,
             node.state,
             prerequisites.directories,
@@ -460,6 +460,8 @@ async def assemble(
             tasks=processes,
             start_sandbox=platform.scan_sandbox,
         )
+        node.on_record.append(created.record_changed)
+        return created
 
     migration_sets, migration_stops = add_migrations(
         node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)

@@ -3,19 +3,13 @@ a request."""
 
 from __future__ import annotations
 
-import re
-from bisect import bisect_right
 from collections import defaultdict
-from fnmatch import fnmatchcase
 from typing import Final
 
 import msgspec
 import trio
 
-from protocol import limits
 from protocol.cluster.known_nodes import majority
-from protocol.report import views
-from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.common.operations import fleet as operations
 from runtime.common.operations.declaration import Rejected
@@ -28,6 +22,7 @@ from runtime.common.sql.sets import MigrationSet, set_of
 from runtime.common.tasks.fleet import Query, QueryFinding
 from runtime.node.migrations.store import SetStore
 from runtime.node.scans.scanner import Scanner
+from runtime.node.scans.selection import Selection
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Request, Service, handles
 
@@ -76,15 +71,16 @@ class FleetQuery(Service):
         if state.syncing or len(self._node.live()) < majority(len(state.known)):
             raise Rejected("this node reaches no majority of its cluster: retry", "unavailable")
         await self._store.load()
-        records = _matching(state, arguments.app, arguments.match)
-        del records[
-            : bisect_right(records, arguments.cursor, key=lambda record: record.creation.name)
-        ]
+        selection = Selection(state, arguments.app, arguments.match, arguments.cursor)
+        records = await selection.take(arguments.limit)
+        total = len(records)
+        if total == arguments.limit:
+            total += await selection.count()
 
         with request.while_wanted():
-            items = await self._page(arguments, records[: arguments.limit])
-        cursor = items[-1].database if len(items) < len(records) else None
-        return operations.Results(items, len(records), cursor)
+            items = await self._page(arguments, records)
+        cursor = items[-1].database if len(items) < total else None
+        return operations.Results(items, total, cursor)
 
     async def _page(
         self, arguments: operations.QueryAll, records: list[Record]
@@ -146,19 +142,6 @@ class FleetQuery(Service):
             findings |= {finding.database: finding for finding in report.databases}
         dropped = QueryFinding(error="it was dropped meanwhile")
         return [findings.get(record.creation.name, dropped) for record in records]
-
-
-def _matching(state: NodeState, app: str, match: str) -> list[Record]:
-    """Return the records of the application's databases whose names match the pattern, sorted by
-    name. If several records have one name, one that has not lost that name to another (is not
-    quarantined) is preferred."""
-    records, _ = views.page(state, f"{app}/{re.split(r'[*?[]', match)[0]}", "", limits.BOUNDLESS)
-    by_name: dict[str, Record] = {}
-    for record in records:
-        name = record.creation.name
-        if fnmatchcase(name, match) and not (name in by_name and record.phase == "quarantined"):
-            by_name[name] = record
-    return [*by_name.values()]
 
 
 class _Result(msgspec.Struct):

@@ -282,10 +282,9 @@ class Scanner(Generic[T, F]):
             findings,
             report,
         )
-        for key in self._cached_findings.keys() - self._state.records.keys():
-            del self._cached_findings[key]
-        for key in requested.keys() & self._state.records.keys():
-            record = requested[key]
+        for key, record in requested.items():
+            if key not in self._state.records:
+                continue
             finding = findings[key]
             report.databases.append(replace(finding, database=record.creation.name))
             is_stable = record.phase == "hibernating" and finding.error != COMMITTING
@@ -294,6 +293,11 @@ class Scanner(Generic[T, F]):
         report.databases.sort(key=lambda database: database.database)
         report.seconds = clock.monotonic() - began
         return report
+
+    def record_changed(self, incarnation: str) -> None:
+        """Forget the cached result of a database that was dropped."""
+        if incarnation not in self._state.records:
+            self._cached_findings.pop(incarnation, None)
 
     async def of_file(self, database: DatabaseName, path: Path, task: T) -> F:
         """Run a task on the local file ``path``, which is about to be imported as ``database``, and
