@@ -8,6 +8,7 @@
 - :mod:`runtime.common.tasks.migrations` declares a rehearsal, which :mod:`runtime.node.scans` runs
   on many databases.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
+- ``census`` counts the schemas of hibernating databases for the status.
 - ``stops`` waits until the migrations that a command has stopped have ended.
 
 :mod:`runtime.sandbox.migrations` is the confined code that reads, applies and rehearses them.

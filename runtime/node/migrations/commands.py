@@ -10,30 +10,37 @@ See ``specs/design/migrations.md``.
 
 from __future__ import annotations
 
-from collections import Counter
+import glob
+import heapq
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+from weakref import WeakSet
 
+import trio
 from msgspec.structs import replace
 
 from protocol.cluster import directory
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
-from protocol.wire.records import Record
 from runtime.common.operations import migrations as operations
 from runtime.common.operations.declaration import Changed, OfApp, Operation, Rejected
 from runtime.common.operations.migrations import CANCELLED, RESUMED, DatabaseError, Rehearsal
 from runtime.common.sql import sets
 from runtime.common.sql.plans import LARGEST, TOO_LARGE, Migration, Plan, Squash
-from runtime.common.sql.sets import SYSTEM_APP, MigrationSet
+from runtime.common.sql.sets import ALL_OTHERS, SYSTEM_APP, MigrationSet
 from runtime.common.tasks.migrations import Finding, Folder, Parsed, Task
+from runtime.common.tasks.scans import Report
 from runtime.node.migrations import changes, undo
-from runtime.node.migrations.rollouts import AT_A_TIME, databases
+from runtime.node.migrations.census import Census
+from runtime.node.migrations.rollouts import AT_A_TIME
 from runtime.node.migrations.stops import Stops
 from runtime.node.migrations.store import Sets, SetStore
+from runtime.node.scans import selection
 from runtime.node.scans.scanner import COMMITTING, SandboxEnded, Scanner
+from runtime.node.scans.selection import Selection
 from runtime.node.services.service import Request, Service, handles
 
 LISTED: Final = 100
@@ -65,6 +72,23 @@ class Migrations(Service):
         self._store = store
         self._stops = stops
         self._scanner = scanner
+        self._censuses: dict[tuple[str, str], Census] = {}
+        """The complete census of each set that was pushed or listed here, by its application and
+        pattern."""
+        self._listening = defaultdict[str, WeakSet[Census]](WeakSet)
+        """The censuses of each application, including those that are still being filled."""
+
+    def record_changed(self, incarnation: str) -> None:
+        """Notify the censuses that a record was added, changed or removed."""
+        record = self._state.records.get(incarnation)
+        for app in self._listening if record is None else [record.creation.app]:
+            for census in self._listening.get(app, ()):
+                census.record_changed(incarnation)
+
+    def _new_census(self, app: str, match: str, plan: Plan) -> Census:
+        census = Census(self._state, app, match, plan)
+        self._listening[app].add(census)
+        return census
 
     @handles(operations.CHECK)
     async def check(self, arguments: operations.CheckMigrations, request: Request) -> Rehearsal:
@@ -72,7 +96,7 @@ class Migrations(Service):
         pushed = await self._prepare_push(arguments, folder)
         plan = pushed(self._stored(arguments)).plan
         with request.while_wanted():
-            rehearsal, _ = await self._rehearse(arguments, plan, folder)
+            rehearsal, _ = await self._rehearse(arguments, plan, folder, census=None)
         return rehearsal
 
     @handles(operations.PUSH)
@@ -104,10 +128,12 @@ class Migrations(Service):
         )
         slow: dict[str, int] = {}
         if new.state == "rolling" or not is_same:
+            census = self._new_census(arguments.app, arguments.match, new.plan)
             with request.while_wanted():
-                rehearsal, slow = await self._rehearse(arguments, new.plan, folder)
+                rehearsal, slow = await self._rehearse(arguments, new.plan, folder, census)
             if rehearsal.new_database or (rehearsal.failed and not arguments.force):
                 raise Rejected(_rehearsal_error(rehearsal), "migration-failed")
+            self._censuses[arguments.app, arguments.match] = census
         stored = await self._store.change(
             arguments.app,
             lambda current: changes.put(current, changes.with_slow(pushed(current), slow)),
@@ -159,14 +185,17 @@ class Migrations(Service):
         # The baseline may be a squash of older migrations. After `migrate forget`, only the
         # databases still record those, so take them from the database that has the most. A database
         # that has fewer then fails in the rehearsal.
-        report = await self._scanner.run(self._databases(arguments), Task(plan, runs=False))
-        _, digest = max((finding.unknown for finding in report.databases), default=(0, ""))
+        unknown = (0, "")
+        async for records in self._databases(arguments):
+            report = await self._scanner.run(records, Task(plan, runs=False))
+            unknown = max([unknown, *(finding.unknown for finding in report.databases)])
+        _, digest = unknown
         return partial(pushed, squash=Squash(arguments.baseline, digest)) if digest else pushed
 
-    def _databases(self, arguments: operations.OfSet) -> list[Record]:
+    def _databases(self, arguments: operations.OfSet) -> Selection:
         if self._state.syncing:  # A syncing node may not know all databases.
             raise Rejected("this node is still syncing: try again, or use another node", "busy")
-        return databases(self._state, arguments.app, arguments.match)
+        return Selection(self._state, arguments.app, arguments.match)
 
     async def _new_names(self, arguments: operations.OfSet, plan: Plan) -> list[str]:
         """Return the names of the plan's migrations that are new, for :attr:`Task.pushed`. One that
@@ -180,8 +209,9 @@ class Migrations(Service):
         applied = 0
         if all(migration_set.match != arguments.match for migration_set in stored):
             # After `migrate forget` or an import, only the databases know their migrations.
-            report = await self._scanner.run(self._databases(arguments), Task(plan, runs=False))
-            applied = max((finding.number or 0 for finding in report.databases), default=0)
+            async for records in self._databases(arguments):
+                report = await self._scanner.run(records, Task(plan, runs=False))
+                applied = max([applied, *(finding.number or 0 for finding in report.databases)])
         return [
             migration.name
             for migration in plan.migrations
@@ -189,11 +219,15 @@ class Migrations(Service):
         ]
 
     async def _rehearse(
-        self, arguments: operations.OfSet, plan: Plan, folder: list[Migration]
+        self,
+        arguments: operations.OfSet,
+        plan: Plan,
+        folder: list[Migration],
+        census: Census | None,
     ) -> tuple[Rehearsal, dict[str, int]]:
         """Run the plan's pending migrations on each database of the set, and discard the changes.
         Returns the summary for the client, and the databases whose migration will be slow, each
-        with the bytes that it will change."""
+        with the bytes that it will change. The schemas that it finds are noted in ``census``."""
         order = [migration.name for migration in folder]
         task = Task(
             plan,
@@ -202,42 +236,36 @@ class Migrations(Service):
             folder_order=order if order != plan.names else [],
             pushed=await self._new_names(arguments, plan),
         )
-        report = await self._scanner.run(self._databases(arguments), task)
-        slowest = max(report.databases, key=lambda finding: finding.expected_seconds, default=None)
-        failures = [
-            DatabaseError(finding.database, finding.error)
-            for finding in report.databases
-            if finding.error
-        ]
-        drift = [
-            DatabaseError(database.database, "; ".join(database.drift))
-            for database in report.databases
-            if database.drift
-        ]
-        slow = {
-            database.database: database.changed_bytes
-            for database in report.databases
-            if database.is_slow and database.recorded < plan.last
-        }
         rehearsal = Rehearsal(
             number=plan.last,
-            databases=len(report.databases),
-            behind=sum(database.number != plan.last for database in report.databases),
-            adopted=sum(
-                (database.number or 0) > database.recorded for database in report.databases
-            ),
-            failed=len(failures),
-            failures=failures[:LISTED],
-            new_database=report.on_empty,
-            drifted=len(drift),
-            drift=drift[:LISTED],
-            slowest=slowest.database if slowest else "",
-            slowest_seconds=slowest.expected_seconds if slowest else 0.0,
-            slowest_bytes=slowest.changed_bytes if slowest else 0,
-            sql_seconds=max((database.seconds for database in report.databases), default=0.0),
+            databases=0,
+            behind=0,
+            adopted=0,
+            failed=0,
+            failures=[],
+            new_database="",
+            drifted=0,
+            drift=[],
+            slowest="",
+            slowest_seconds=0.0,
+            slowest_bytes=0,
+            sql_seconds=0.0,
             timeout_seconds=self._timeout_s,
-            seconds=report.seconds,
+            seconds=0.0,
         )
+        slow: dict[str, int] = {}
+        async for records in self._databases(arguments):
+            report = await self._scanner.run(records, task)
+            if census is not None:
+                census.note(records, report.databases)
+            rehearsal = _with_report(rehearsal, report)
+            slow |= {
+                finding.database: finding.changed_bytes
+                for finding in report.databases
+                if finding.is_slow and finding.recorded < plan.last
+            }
+            # Keep one more than a set lists, which shows that there are too many.
+            slow = dict(heapq.nlargest(changes.SLOW + 1, slow.items(), key=lambda item: item[1]))
         return rehearsal, slow
 
     @handles(operations.CHECK_IMPORT)
@@ -290,9 +318,7 @@ class Migrations(Service):
             ),
             0,
         )
-        records = [
-            record for record in self._databases(of_set) if record.creation.name == arguments.name
-        ]
+        records = await anext(self._databases(replace(of_set, match=glob.escape(arguments.name))))
         task = Task(plan, runs=True, seconds=self._timeout_s)
         with request.while_wanted():
             report = await self._scanner.run(records, task)
@@ -358,6 +384,7 @@ class Migrations(Service):
 
         _validate_set(arguments)
         await self._store.change(arguments.app, without)
+        self._censuses.pop((arguments.app, arguments.match), None)
         detail = f"{_label(arguments)} is no longer a set; its databases keep their schemas"
         return await self._stopped(operations.FORGET, arguments, detail)
 
@@ -399,31 +426,62 @@ class Migrations(Service):
     ) -> list[operations.MigrationStatus]:
         """Return the status of each migration set that matches the arguments. This first waits
         until the live nodes confirm that they have the current sets, or until that times out."""
+        deadline = trio.current_time() + operations.STATUS.timeout_s / 2
         matching = [
             (app, migration_set)
             for app, of_app in sorted((await self._store.announced()).items())
             for migration_set in of_app
             if arguments.app in ("", app) and arguments.match in ("", migration_set.match)
         ]
-        return [await self._status(app, migration_set) for app, migration_set in matching]
+        return [await self._status(app, migration_set, deadline) for app, migration_set in matching]
 
-    async def _status(self, app: str, migration_set: MigrationSet) -> operations.MigrationStatus:
+    async def _census(self, app: str, migration_set: MigrationSet) -> Census:
+        """Return the census of a set. In a new one, all databases are pending."""
+        census = self._censuses.get((app, migration_set.match))
+        if census is None or census.plan != migration_set.plan:
+            census = self._new_census(app, migration_set.match, migration_set.plan)
+            async for records in Selection(self._state, app, migration_set.match):
+                census.note(records)
+            self._censuses[app, migration_set.match] = census
+        return census
+
+    async def _status(
+        self, app: str, migration_set: MigrationSet, deadline: float
+    ) -> operations.MigrationStatus:
+        """Read the pending databases of a set's census, and return the set's status. Those that are
+        left at ``deadline`` count as unknown, and the next call continues with them."""
         last = migration_set.plan.last
         task = Task(migration_set.plan, runs=False)
-        findings = (
-            await self._scanner.run(databases(self._state, app, migration_set.match), task)
-        ).databases
-        numbers = Counter(finding.number for finding in findings if finding.number is not None)
-        current = 0
+        census = await self._census(app, migration_set)
+        listed = {*migration_set.slow, *migration_set.failures} - {ALL_OTHERS}
+        numbers, pending = census.take(sorted(listed))
+        total = numbers.total()
+        current = numbers[last]
         failures = list[DatabaseError]()
-        for finding in findings:
-            if _is_current(migration_set, finding):
-                current += 1
-            elif error := _error(migration_set, finding):
-                failures.append(DatabaseError(finding.database, error))
-        summary = f"{current} of {len(findings)} databases have schema {last}"
+        slow: list[Finding] = []
+        while pending:
+            await trio.lowlevel.checkpoint()
+            records = [*filter(None, map(self._state.records.get, pending[-selection.PAGE :]))]
+            del pending[-selection.PAGE :]
+            findings = (await self._scanner.run(records, task)).databases
+            census.note(records, findings)
+            total += len(findings)
+            numbers.update(finding.number for finding in findings if finding.number is not None)
+            slow += [finding for finding in findings if finding.database in migration_set.slow]
+            for finding in findings:
+                if _is_current(migration_set, finding):
+                    current += 1
+                elif error := _error(migration_set, finding):
+                    failures.append(DatabaseError(finding.database, error))
+            failures = sorted(failures, key=lambda failure: failure.database)[:LISTED]
+            if trio.current_time() > deadline:
+                break
+        total += len(pending)
+        summary = f"{current} of {total} databases have schema {last}"
         if last and (differing := numbers[last] - current) and migration_set.state != "undone":
             summary += f", and {differing} more have its migrations but differ from the folder"
+        if pending:
+            summary += f"; {len(pending)} have not been read yet, and the next status reads on"
         return operations.MigrationStatus(
             app=app,
             match=migration_set.match,
@@ -433,15 +491,51 @@ class Migrations(Service):
             first=migration_set.plan.migrations[0].number if last else 1,
             previous=migration_set.previous,
             target=migration_set.target,
-            databases=len(findings),
+            databases=total,
             current=current,
             schemas=[operations.SchemaCount(*pair) for pair in sorted(numbers.items())],
-            unknown=len(findings) - numbers.total(),
-            failures=failures[:LISTED],
+            unknown=total - numbers.total(),
+            failures=failures,
             detail="; ".join(
-                [summary, _describe_state(migration_set), *_progress(migration_set, findings)]
+                [summary, _describe_state(migration_set), *_progress(migration_set, slow)]
             ),
         )
+
+
+def _with_report(rehearsal: Rehearsal, report: Report[Finding]) -> Rehearsal:
+    """Return the summary of a rehearsal with the results of further databases added."""
+    findings = report.databases
+    slowest = max(findings, key=lambda finding: finding.expected_seconds, default=None)
+    if slowest and (not rehearsal.slowest or slowest.expected_seconds > rehearsal.slowest_seconds):
+        rehearsal = replace(
+            rehearsal,
+            slowest=slowest.database,
+            slowest_seconds=slowest.expected_seconds,
+            slowest_bytes=slowest.changed_bytes,
+        )
+    failures = [
+        DatabaseError(finding.database, finding.error) for finding in findings if finding.error
+    ]
+    drift = [
+        DatabaseError(finding.database, "; ".join(finding.drift))
+        for finding in findings
+        if finding.drift
+    ]
+    behind = sum(finding.number != rehearsal.number for finding in findings)
+    adopted = sum((finding.number or 0) > finding.recorded for finding in findings)
+    return replace(
+        rehearsal,
+        databases=rehearsal.databases + len(findings),
+        behind=rehearsal.behind + behind,
+        adopted=rehearsal.adopted + adopted,
+        failed=rehearsal.failed + len(failures),
+        failures=[*rehearsal.failures, *failures][:LISTED],
+        new_database=rehearsal.new_database or report.on_empty,
+        drifted=rehearsal.drifted + len(drift),
+        drift=[*rehearsal.drift, *drift][:LISTED],
+        sql_seconds=max([rehearsal.sql_seconds, *(finding.seconds for finding in findings)]),
+        seconds=rehearsal.seconds + report.seconds,
+    )
 
 
 def _is_current(migration_set: MigrationSet, finding: Finding) -> bool:

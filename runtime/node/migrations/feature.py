@@ -25,9 +25,7 @@ def add_migrations(
     """Add the services to the node, and return the parts that other features use."""
     store = SetStore(node, gateway)
     stops = Stops(node, gateway)
-    node.add(
-        store,
-        Rollouts(node, store, gateway, scanner, histories),
-        Migrations(node.state, store, stops, scanner, settings.gateway.migration_timeout),
-    )
+    migrations = Migrations(node.state, store, stops, scanner, settings.gateway.migration_timeout)
+    node.on_record.append(migrations.record_changed)
+    node.add(store, Rollouts(node, store, gateway, scanner, histories), migrations)
     return store, stops

@@ -13,9 +13,9 @@ See ``specs/design/migrations.md#rollouts``.
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterable
-from fnmatch import fnmatchcase
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain, islice
 from typing import Final
 
 import msgspec
@@ -23,13 +23,10 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from protocol import limits
 from protocol.cluster import directory
 from protocol.ids import DatabaseName
 from protocol.inputs import PutToSleep
-from protocol.report import views
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.common.machine import timeouts
 from runtime.common.operations.declaration import Rejected
@@ -44,6 +41,7 @@ from runtime.node.history.service import Histories
 from runtime.node.migrations import changes, undo
 from runtime.node.migrations.store import Sets, SetStore
 from runtime.node.scans.scanner import Scanner
+from runtime.node.scans.selection import Selection
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 from runtime.node.workers.workers import GatewayHost
@@ -62,17 +60,6 @@ _EARLY_WAVES: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
 """Which of a set's databases each of the first two waves migrates."""
 
 log = structlog.stdlib.get_logger("migrations")
-
-
-def databases(state: NodeState, app: str, match: str) -> list[Record]:
-    """Return the records of a set's databases in the order of their names, without quarantined
-    ones, which have lost their name to another database and never run."""
-    records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
-    return [
-        record
-        for record in records
-        if record.phase != "quarantined" and fnmatchcase(record.creation.name, match)
-    ]
 
 
 def _stage(migration_set: MigrationSet) -> object:
@@ -181,6 +168,8 @@ class Rollouts(Service):
 
         async def work(records: Iterable[Record]) -> None:
             for record in records:
+                if given_up:
+                    return
                 name = record.creation.name
                 try:
                     error = await self._until_done(partial(process, migration_set, record), wanted)
@@ -205,7 +194,7 @@ class Rollouts(Service):
         try:
             await self._store.load()
             await self._announce(migration_set)
-            records = iter(await self._due(app, migration_set))
+            records = await self._due(app, migration_set)
             async with trio.open_nursery() as nursery:
                 for _ in range(AT_A_TIME):
                     nursery.start_soon(work, records)
@@ -246,22 +235,31 @@ class Rollouts(Service):
         if migration_set.state == "undoing" and self._node.live() - confirmed:
             raise Rejected("a live node does not know of the undo yet", "unavailable")
 
-    async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
+    async def _due(self, app: str, migration_set: MigrationSet) -> Iterator[Record]:
         """Return the databases that the set's current wave has to migrate, or that its undo has to
         restore. Those that are awake come first."""
-        records = databases(self._state, app, migration_set.match)
-        records.sort(key=lambda record: record.phase != "active")
-        if migration_set.wave in _EARLY_WAVES:
-            return records[_EARLY_WAVES[migration_set.wave]]
+        early = _EARLY_WAVES.get(migration_set.wave)
+        awake: list[Record] = []
+        others: list[Record] = []
+        async for page in Selection(self._state, app, migration_set.match):
+            for record in page if early else await self._due_among(migration_set, page):
+                if record.phase == "active":
+                    awake.append(record)
+                elif early is None or len(others) < early.stop:
+                    others.append(record)
+        due = chain(awake, others)
+        return due if early is None else islice(due, early.start, early.stop)
+
+    async def _due_among(self, migration_set: MigrationSet, records: list[Record]) -> list[Record]:
+        """Return those of these databases that an undo, or a wave after the first two, is for."""
         awake = [record for record in records if record.phase == "active"]
+        others = [record for record in records if record.phase != "active"]
         if migration_set.state == "undoing":
             # A scan would overlook a migration that has yet to commit.
-            return awake + await self._not_done(migration_set, records[len(awake) :])
+            return awake + await self._not_done(migration_set, others)
         if migration_set.wave == "awake":
             slow_or_failed = [
-                record
-                for record in records[len(awake) :]
-                if migration_set.needs_rollout(record.creation.name)
+                record for record in others if migration_set.needs_rollout(record.creation.name)
             ]
             return awake + await self._not_done(migration_set, slow_or_failed)
         return await self._not_done(migration_set, records)

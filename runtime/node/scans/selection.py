@@ -29,6 +29,19 @@ class Selection:
         self._match = match
         self._prefix = re.split(r"[*?[]", match)[0]
         self._after = after
+        self._has_ended = False
+
+    def __aiter__(self) -> Selection:
+        return self
+
+    async def __anext__(self) -> list[Record]:
+        """Return the next page, without the quarantined databases, which never run. There is at
+        least one page, which may be empty."""
+        if self._has_ended:
+            raise StopAsyncIteration
+        records = await self.take(PAGE)
+        self._has_ended = len(records) < PAGE
+        return [record for record in records if record.phase != "quarantined"]
 
     async def take(self, limit: int) -> list[Record]:
         """Return the records of the next ``limit`` databases, or of fewer if no more are left. If
