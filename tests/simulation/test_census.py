@@ -42,6 +42,7 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
             rows = "(1), (1)" if name in ("m1", "m4") else "(1)"
             await execute(life, name, f"INSERT INTO cell VALUES {rows}")
             await sleep(life, name)
+        await trio.sleep(10)  # The records change until the last seal is recorded.
 
     def run_scene(scene: Scene) -> None:
         monkeypatch.setattr(Life, "scene", scene, raising=False)

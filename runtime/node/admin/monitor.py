@@ -142,7 +142,7 @@ class Monitor(Service):
         known = self._state.known
         self._counts = {peer: self._counts[peer] for peer in known if peer in self._counts}
         for counts in self._counts.values():
-            for incarnation in counts.keys() - self._state.records.keys():
+            for incarnation in [key for key in counts if key not in self._state.records]:
                 del counts[incarnation]
 
     async def _sample(self) -> None:

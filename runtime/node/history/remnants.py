@@ -40,6 +40,7 @@ from runtime.node.history.archiver import Archiver
 from runtime.node.history.errors import HistoryError
 from runtime.node.rqlited.supervisor import Supervisor
 from runtime.node.rqlited.verification import may_be_torn
+from runtime.node.services import sweeps
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
@@ -111,7 +112,7 @@ class Remnants(Service):
 
     async def run(self) -> None:
         state = self._node.state
-        due = 0.0
+        due = trio.current_time() + sweeps.first_delay("remnants", len(state.replicas))
         while True:
             await trio.sleep(_POLL_S)
             if state.syncing or not clock.earliest():

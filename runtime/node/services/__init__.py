@@ -4,4 +4,5 @@
   feature access to the engine, the network and the other features. Start with these two.
 - ``audit`` is the audit log.
 - ``cluster_time`` derives one time from the nodes' wall clocks.
+- ``sweeps`` keeps the jobs that visit every replica from running at the same time.
 """

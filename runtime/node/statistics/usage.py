@@ -212,7 +212,7 @@ class Usage:
         shown or needed."""
         state = self._engine.state
         oldest = self.step - STEPS
-        for incarnation in self.databases.keys() - state.records.keys():
+        for incarnation in [key for key in self.databases if key not in state.records]:
             del self.databases[incarnation]
         self.statements.keep(state.records)
         self.over_share()  # This forgets the old entries.

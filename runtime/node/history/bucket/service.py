@@ -29,7 +29,7 @@ from attrs import define, frozen
 from protocol.effects import Upload
 from protocol.report.advice import Finding
 from protocol.wire.records import Origin, Position
-from runtime.common.machine import clock, randomness
+from runtime.common.machine import clock, randomness, timeouts
 from runtime.common.machine.directories import write_atomic
 from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history import compaction
@@ -47,6 +47,7 @@ from runtime.node.history.locks import Locks
 from runtime.node.history.segment import Segment
 from runtime.node.history.service import Histories
 from runtime.node.history.timeline import Timeline
+from runtime.node.services import sweeps
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Erased, Service
 from torpor.backoff import Backoff
@@ -868,7 +869,7 @@ class Bucket(Service):
         that no hibernation triggers. Those are of databases from before the bucket was configured,
         and of the full checkpoint that remains when all writes of a database have expired."""
         every = min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
-        due = 0.0
+        due = trio.current_time() + sweeps.first_delay("uploads", len(self._state.replicas))
         expiry_due = 0.0
         while True:
             await trio.sleep(_POLL_S)
@@ -882,6 +883,7 @@ class Bucket(Service):
                     key for key, known in self._uploaded.items() if known.expires == _OVERDUE
                 ]
                 for history in dict.fromkeys((*self._coordinated_here(), *overdue)):
+                    await timeouts.give_way()
                     if await thread(self._needs_upload, history):
                         self._require(history, None, checkpoints=True)
                 await self._save()
@@ -894,8 +896,10 @@ class Bucket(Service):
         because it is the coordinator among their members."""
         return [
             key
-            for key, replica in self._state.replicas.items()
-            if self._node.coordinates(replica.record.peers)
+            for group in self._state.catalog.groups()
+            if self._node.coordinates(group.example.peers)
+            for key in group.records
+            if key in self._state.replicas
         ]
 
     def _needs_upload(self, history: str) -> bool:
@@ -992,7 +996,9 @@ class Bucket(Service):
         the newest objects are gone."""
         await self.catalog(0)
         await self._journal.flush()
-        self._compared = True
+        if not self._compared:
+            self._compared = True
+            await trio.sleep(sweeps.first_delay("backup check", len(self._state.replicas)))
         sent = {key: known.through for key, known in self._uploaded.items()}
         for key, span in self._journal.spans.items():
             sent[key] = max(

@@ -36,6 +36,7 @@ from runtime.common.pages.snapshot_files import is_unfinished, newest_snapshot
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost
 from runtime.node.rqlited import sealed_files, verification
 from runtime.node.rqlited.supervisor import Supervisor
+from runtime.node.services import sweeps
 
 PERIOD_S: Final = 86400.0
 """The time from the end of a replica's scrub, or from its creation, until the next one is due."""
@@ -77,6 +78,7 @@ class ScrubMonitor:
         does not repeat that comparison, and leaves it to the replica's next start."""
 
     async def run(self) -> None:
+        await trio.sleep(sweeps.first_delay("scrub", len(self._replicas)))
         while True:
             await trio.sleep(_POLL_S)
             await self.check()

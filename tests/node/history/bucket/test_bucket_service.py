@@ -270,3 +270,34 @@ async def test_rotation_rewrites_objects_of_0_3_0_and_does_not_end_while_one_is_
     await trio.sleep(HOUR_S)
     # Only the journal is still listed, every five minutes.
     assert bucket.objects.requests.total() - requests <= 12
+
+
+@pytest.mark.slow
+async def test_node_with_many_replicas_knows_its_lag_before_its_sweeps_begin_one_after_another(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    began: dict[str, int] = {}
+
+    def noting(name: str) -> None:
+        method = getattr(Bucket, name)
+
+        def call(*arguments: Any) -> Any:
+            began.setdefault(name, round(trio.current_time() - started, -1))
+            return method(*arguments)
+
+        monkeypatch.setattr(Bucket, name, call)
+
+    noting("_coordinated_here")
+    noting("_read_survey")
+    replicas = cluster.places["b"].engine.state.replicas
+    replicas.update({f"s1-{number}-ff": replicas[ID] for number in range(2000)})
+    started = trio.current_time()
+    bucket = start(cluster, directory, nursery, [], peer="b")
+    await trio.sleep(5)
+    assert bucket.behind is not None
+    await trio.sleep(45)
+    assert began == {"_coordinated_here": 20, "_read_survey": 40}
