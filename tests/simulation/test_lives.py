@@ -16,7 +16,6 @@ import trio
 from runtime.common.machine import inotify, ports
 from runtime.gateway.database.leases import Leases
 from runtime.node.history import directory
-from runtime.node.history.bucket.service import Bucket
 from tests.ablations.runtime import BUGS
 from tests.simulation.search import Results, search
 from tests.simulation.story import play
@@ -44,20 +43,6 @@ def test_stored_life_holds_with_the_rare_checkpoints_of_a_large_database(
 def test_stored_life_fails_if_its_bug_is_put_back(bug: str) -> None:
     with BUGS[bug](), pytest.raises(AssertionError):
         play(STORIES / f"{bug}.jsonl")
-
-
-def test_restart_leaves_expired_writes_in_the_bucket_if_only_the_memory_knows_of_them(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """A node moves expired writes from the journal into a segment that reaches beyond the newest
-    checkpoint, and restarts before it has made another checkpoint."""
-
-    async def save_nothing(_bucket: Bucket) -> None:
-        pass
-
-    monkeypatch.setattr(Bucket, "_save_stale", save_nothing)
-    with pytest.raises(AssertionError, match="the bucket keeps writes of weeks ago"):
-        play(STORIES / "restart_leaves_expired_writes_in_bucket.jsonl")
 
 
 def test_deposed_leader_serves_a_stale_read_if_its_lease_never_ends(

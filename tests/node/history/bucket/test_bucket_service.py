@@ -21,7 +21,7 @@ from runtime.node.history.bucket import service
 from runtime.node.history.bucket.catalog import Catalog, Profile
 from runtime.node.history.bucket.encryption import Secret
 from runtime.node.history.bucket.objects import Objects
-from runtime.node.history.bucket.prefix import Entry, Prefix
+from runtime.node.history.bucket.prefix import Entry, Prefix, Range
 from runtime.node.history.bucket.rotation import SecretRotation
 from runtime.node.history.bucket.service import Bucket, Schedule
 from runtime.node.history.bucket.witness import Witness
@@ -54,6 +54,12 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def objects(directory: str) -> Objects:
     return Objects(directory, "c" * 32, SECRET)
+
+
+def age_journal(prefix: Prefix) -> None:
+    """Make all objects of the journal old enough for a compaction."""
+    for stored in prefix.journal():
+        os.utime(f"{prefix.objects.url}/{prefix.objects.cluster}/{stored.name}", (0, 0))
 
 
 def start(
@@ -151,8 +157,7 @@ async def test_compaction_that_finds_the_catalog_gone_has_its_entries_sent_again
 
     async def compact(store: str) -> None:
         prefix.append("other", Entry(catalog=Catalog(counts={store: 1})))
-        for stored in prefix.journal():
-            os.utime(f"{directory}/{prefix.objects.cluster}/{stored.name}", (0, 0))
+        age_journal(prefix)
         # A journal object that is too young to be compacted keeps the node looking.
         prefix.append("other", Entry())
         await trio.sleep(service.JOURNAL_S)
@@ -237,6 +242,51 @@ async def test_H7_upload_before_an_eviction_does_not_trust_an_earlier_one(
     listing = prefix.listing(ID)
     for segment in Timeline(ID, listing).plan(Origin(ID, Position(1, 9))).segments:
         prefix.get(listing[segment], None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ablated", [False, True], ids=["with the rule", "ablation"])
+async def test_expired_writes_from_the_journal_do_not_stay_if_the_node_restarts_after_moving_them(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    ablated: bool,
+) -> None:
+    """A node moves expired writes from the journal into a segment that reaches beyond the newest
+    checkpoint, and restarts before it has made another checkpoint."""
+
+    async def save_nothing(_bucket: Bucket) -> None:
+        pass
+
+    async def never_finish(_history: str) -> None:
+        await trio.sleep_forever()
+
+    if ablated:
+        monkeypatch.setattr(Bucket, "_save_stale", save_nothing)
+    monkeypatch.setattr(service, "JOURNAL_S", 10.0)
+    prefix = Prefix(objects(directory))
+    cluster.places["b"].archive(1, 9)
+    await cluster.places["b"].histories.retention.sweep()
+
+    def has_writes() -> bool:
+        return any(segment.kind == "writes" for segment in prefix.listing(ID))
+
+    async with trio.open_nursery() as process:
+        bucket = start(cluster, directory, process, [], peer="b")
+        monkeypatch.setattr(bucket, "_rewrite", never_finish)
+        await bucket.upload(Upload("shop_users", ID, Position(1, 9)))
+        await bucket.flush()
+        assert not has_writes()
+        prefix.append("other", Entry([Range(ID, 1, 1, 10, [*map(write, range(2, 10))])]))
+        age_journal(prefix)
+        await trio.sleep(6)
+        process.cancel_scope.cancel()
+    assert has_writes()
+    start(cluster, directory, nursery, [], peer="b")
+    await trio.sleep(10)
+    assert has_writes() == ablated
 
 
 @pytest.mark.slow
