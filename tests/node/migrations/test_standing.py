@@ -11,13 +11,14 @@ import pytest
 import trio
 
 from protocol.ids import DatabaseName
-from runtime.common.operations.declaration import Rejected
+from runtime.common.operations.declaration import OPERATOR, Rejected
 from runtime.common.operations.migrations import CheckImport
 from runtime.common.sql.plans import Plan, Squash
 from runtime.common.sql.sets import MigrationSet
 from runtime.common.tasks.migrations import Finding, Task
 from runtime.node.migrations import changes
 from runtime.node.migrations.commands import Migrations
+from runtime.node.services.service import Request
 from runtime.sandbox.migrations.folders import FolderError, parse
 from runtime.sandbox.migrations.rehearsal import Rehearsal
 from tests.common.pages.replica import LIMITS
@@ -124,7 +125,8 @@ async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, fil
         store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
         scans: Any = SimpleNamespace(of_file=in_this_process)
         migrations = Migrations(cast("Any", None), store, cast("Any", None), scans, 60)
-        await migrations.check_import(CheckImport(app="shop", name="t-1", file=str(file)))
+        arguments = CheckImport(app="shop", name="t-1", file=str(file))
+        await migrations.check_import(arguments, Request(OPERATOR))
 
     async def in_this_process(_: DatabaseName, path: Path, task: Task) -> Finding:
         return rehearsed(path, task.plan, runs=task.runs)

@@ -27,7 +27,7 @@ from runtime.node.history.bucket.catalog import Catalog, Changes, Database, hash
 from runtime.node.history.bucket.encryption import Secret, WrongSecret
 from runtime.node.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
 from runtime.node.history.bucket.prefix import Entry, Prefix, pack, unpack
-from tests.node.history.bucket.test_prefix import CLUSTER, KEY, SECRET, damage, database, survey
+from tests.node.history.bucket.catalogs import CLUSTER, KEY, SECRET, damage, database, survey
 from tests.protocol.solo import Solo
 
 ENTRIES = 8

@@ -13,19 +13,15 @@ import pytest
 from protocol.wire.records import (
     ApiKey,
     AppLimit,
-    Attempt,
-    Creation,
     Generation,
     LogEnd,
     Origin,
     Position,
-    Preference,
-    initial_record,
 )
 from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, rewriting
-from runtime.node.history.bucket.catalog import Catalog, Database
+from runtime.node.history.bucket.catalog import Catalog
 from runtime.node.history.bucket.encryption import BucketError, Secret, WrongSecret
 from runtime.node.history.bucket.objects import Objects, Stored, Unavailable
 from runtime.node.history.bucket.prefix import Entry, Prefix, Range, Serial, lacking
@@ -34,25 +30,23 @@ from runtime.node.history.errors import Damaged
 from runtime.node.history.handlers import rebuild
 from runtime.node.history.segment import Segment, Write, read_entries, write_entries
 from runtime.node.history.timeline import Timeline
+from tests.node.history.bucket.catalogs import (
+    CLUSTER,
+    KEY,
+    ONE,
+    SECRET,
+    TWO,
+    damage,
+    database,
+    survey,
+)
 
-SECRET, CLUSTER = Secret(b"a" * 32), "c" * 32
-ONE, TWO = "aa-1-x", "aa-2-x"
-KEY = ApiKey("0000000a", b"k" * 32, "shop", "write", 0, "", "aa")
 REVOKED = ApiKey("0000000a", b"k" * 32, "shop", "write", 0, "", "aa", revoked=True)
 
 
 @pytest.fixture
 def prefix(directory: str) -> Prefix:
     return Prefix(Objects(directory, CLUSTER, SECRET))
-
-
-def database(
-    name: str, attempt: int = 1, generation: int = 1, change: int = 0, key: str = ONE
-) -> Database:
-    start, preference = Position(generation, 1), Preference(change, "aa", change)
-    creation = Creation(key, "shop", name, 3, (), Attempt(attempt, "peer"))
-    record = initial_record(creation)
-    return Database("shop", name, creation.attempt, 0, start, preference, (), record)
 
 
 def writes(after: int, through: int, history: str = ONE, generation: int = 1) -> Range:
@@ -81,13 +75,6 @@ def stored(prefix: Prefix, place: Path, history: str = ONE) -> list[int]:
     return sorted(found)
 
 
-def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
-    found = backup.survey(Prefix(prefix.objects), place / "spool", lambda _: None)
-    return {
-        database.name: str(origin.position) for database, origin in found.databases
-    }, found.losses
-
-
 def restore(prefix: Prefix, place: Path, new: str = "d" * 32, **how: Any) -> rebuild.Prepared:
     """Restore from the bucket as ``torpor init --from`` does, into the cluster ``new`` in the same
     bucket."""
@@ -95,12 +82,6 @@ def restore(prefix: Prefix, place: Path, new: str = "d" * 32, **how: Any) -> reb
     successor = rebuild.Successor("peer", 3, Prefix(Objects(prefix.objects.url, new, SECRET)))
     request = rebuild.Request(Prefix(prefix.objects), **how)
     return rebuild.prepare(place / "data", request, lambda _profile: successor)
-
-
-def damage(directory: str, name: str) -> None:
-    file = Path(directory, CLUSTER, name)
-    data = file.read_bytes()
-    file.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
 
 
 def test_catalogs_merge_in_any_order_and_neither_a_drop_nor_a_revocation_is_undone() -> None:
