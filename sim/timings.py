@@ -154,7 +154,7 @@ SEALED_TIMEOUT: Final = 500 * MILLISECOND
 database (a sealed copy)."""
 SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
 """The shortest and the longest backoff before a worker repeats its request to read a hibernating
-database's file, if that was denied because rqlited is about to start."""
+database's file, if the node has denied it only for the moment."""
 REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
 """How long a gateway worker has to stop reading a hibernating database's file when rqlited is to
 start. After that, its node kills the worker."""

@@ -126,9 +126,9 @@ def _chosen(turn: Turn, move: Move, count: int) -> list[str]:
         for replica in replicas
         if replica is not None and sleepers.may_move(turn, replica, move.target)
     )
-    nearest = islice(movable, max(0, count) * 2 * len(peers))
+    nearest = islice(movable, (max(0, count) + limits.SLEEPER_REPAIRS) * 2 * len(peers))
 
     def is_assigned_elsewhere(incarnation: str) -> bool:
         return peers[digest.leaf_of(incarnation) % len(peers)] != turn.me
 
-    return sorted(nearest, key=is_assigned_elsewhere)[:count]
+    return sorted(nearest, key=is_assigned_elsewhere)[: max(0, count)]

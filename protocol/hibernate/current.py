@@ -16,7 +16,8 @@ Before that, the process takes no part in Raft, so the argument holds. The runti
 the request has arrived, because the engine's view of a process always lags. So a large database is
 readable for most of its wake, but not once a majority could commit a write.
 
-A client that arrives during a round waits for the next: the responses may predate its request."""
+A client that arrives during a round waits for the next: the responses may predate its request.
+One that arrives during a repair or a move waits for the next generation."""
 
 from __future__ import annotations
 
@@ -42,7 +43,7 @@ def on_read(turn: Turn, read: ReadSealed) -> None:
     replica = sealed.find(turn, read)
     if replica is not None:
         archive.note_use(turn, replica.incarnation)
-    if replica is None or not sealed.readable(replica):
+    if replica is None or not (sealed.readable(replica) or sealed.awaits_successor(replica)):
         sealed.deny(turn, read, replica)
     elif replica.gate.current is not None:
         replica.gate.current.later.add(read.worker)
@@ -58,6 +59,10 @@ def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
 
 
 def _request(turn: Turn, replica: Replica, work: CurrentRound) -> None:
+    # Between two generations there is no file to read, so the round asks nobody. It ends when this
+    # member has the next generation, or at its deadline.
+    if sealed.awaits_successor(replica):
+        return
     request = CurrentRequest(
         replica.incarnation, work.number, sealed.held(replica).epoch, replica.record.stamp
     )
@@ -102,13 +107,13 @@ def _confirming_replica(turn: Turn, message: CurrentRequest) -> Replica | None:
 
 
 def _sleeps_on(replica: Replica | None, epoch: int) -> bool:
-    """Return whether this member hibernates without a process, and has promised no epoch above
-    ``epoch``, so that it cannot have started since that sleep."""
+    """Return whether this member hibernates without a process, and cannot have run since the
+    sleep of ``epoch``."""
     return (
         replica is not None
         and replica.state == "hibernating"
         and replica.process.state == "none"
-        and replica.epochs.promise.epoch <= epoch
+        and sealed.has_not_run_since(replica, epoch)
     )
 
 
@@ -127,7 +132,9 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
     if enough(work.asleep, replica.record):
         _prove(turn, replica, work)
     elif enough(work.awake, replica.record):
-        sealed.end_current(turn, replica)
+        # If this member still sleeps, the others are ahead of it. They may be changing the members
+        # and not waking, which this one will learn in a moment.
+        sealed.end_current(turn, replica, retry=replica.state == "hibernating")
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:

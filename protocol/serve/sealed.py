@@ -85,18 +85,25 @@ def find(turn: Turn, read: ReadSealed) -> Replica | None:
 
 def recover(turn: Turn, replica: Replica) -> None:
     """Make a hibernating replica's sealed file readable again after a restart of the node, by
-    taking its epoch and index from the record. This is done only if no higher epoch is promised,
-    which shows that no start has begun since the seal (P41)."""
+    taking its epoch and index from the record. This is done only if no start has begun since
+    the seal."""
     seal = replica.record.seal
     if (
         seal is not None
         and not replica.gate.readers.epoch
         and (replica.state, replica.process.state) == ("hibernating", "none")
         and not replica.membership.lost
-        and replica.epochs.promise.epoch <= seal.epoch
+        and has_not_run_since(replica, seal.epoch)
         and rollback.may_promise(turn, replica.incarnation)
     ):
         replica.gate.readers.keep(seal.epoch, seal.applied)
+
+
+def has_not_run_since(replica: Replica, epoch: int) -> bool:
+    """Return whether this member cannot have run since the seal of ``epoch``. It has promised no
+    higher epoch (P41), or it has not even bootstrapped its generation. The latter matters after a
+    reconfiguration with several attempts, whose successor keeps the epoch of an early one."""
+    return replica.epochs.promise.epoch <= epoch or bootstrap.pending(replica)
 
 
 def deny(turn: Turn, read: ReadSealed, replica: Replica | None) -> None:
@@ -180,6 +187,16 @@ def unstarted(replica: Replica) -> bool:
     return replica.process.queued is not None
 
 
+def awaits_successor(replica: Replica) -> bool:
+    """Return whether a reconfiguration has fenced the database in its sleep, and this member does
+    not have the next generation yet. That one will be sealed too, so a read waits for it instead of
+    waking the database."""
+    fetches = (
+        replica.state == "hibernating" and replica.fence.fetches and bootstrap.pending(replica)
+    )
+    return replica.record.seal is not None and (replica.state == "fenced" or fetches)
+
+
 def _about_to_start(replica: Replica) -> bool:
     return first_start(replica) and unstarted(replica)
 
@@ -194,8 +211,9 @@ def revoke(turn: Turn, replica: Replica) -> None:
 def suspend(turn: Turn, replica: Replica) -> None:
     """End all reads of the sealed file, because a start of rqlited will delete it. If it is the
     first start since the seal, the workers are told to retry, since they may read again once that
-    start has begun."""
-    retry = is_pristine(replica)
+    start has begun. They also retry if the replica is fenced or removed, since the next generation
+    or another member can serve them."""
+    retry = is_pristine(replica) or awaits_successor(replica) or replica.discard
     end_current(turn, replica, retry=retry)
     readers = replica.gate.readers
     creation = replica.record.creation

@@ -365,6 +365,9 @@ class FenceState:
     holds: bool = False
     """Whether this member already has the initial data of the new generation, because it fetched
     that when it accepted the generation."""
+    fetches: bool = False
+    """Whether this member has entered the new generation without that data, and its first attempt
+    to fetch it is still running."""
     unreadable: bool = False
     """Whether this member could not read its Raft log when a coordinator last requested the end of
     it. If so, the member does not count for the reconfiguration's majority."""

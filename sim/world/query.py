@@ -41,6 +41,7 @@ class Query:
         "incarnation",
         "lasts",
         "number",
+        "paused",
         "relay",
         "rerouted",
         "sealed",
@@ -79,6 +80,8 @@ class Query:
         self.current = not cold
         """Whether the query has to go to an awake database. This is true unless the query is
         ``cold``, and becomes true once an attempt to read a sealed copy has failed."""
+        self.paused = 0
+        """The sum of the query's pauses between attempts to read a sealed copy, in µs."""
         self.sealed = False
         """Whether the query was answered from a hibernating database's sealed copy."""
         self.forwarded = False

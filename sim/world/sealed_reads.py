@@ -128,14 +128,13 @@ class SealedReads:
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
         """Handle a query whose permit was revoked or denied. If the node says that a retry may
-        succeed, because a start is imminent, the query is retried for a short time. Otherwise it
-        waits for a wake."""
-        waited = self._schedule.now - query.begun
+        succeed, the query is retried for a short time. Otherwise it waits for a wake."""
+        waited = query.paused
         if closed.retry and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)
-            self._schedule.after(
-                max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._submit_retry
-            )
+            pause = max(waited, timings.SEALED_RETRY[0])
+            query.paused += pause
+            self._schedule.after(pause, self._worker.do, self._submit_retry)
         else:
             self._submit_as_ordinary(query)
 

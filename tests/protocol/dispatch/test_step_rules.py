@@ -125,7 +125,7 @@ def test_P2_removal_of_a_member_ends_if_its_epoch_is_not_granted_in_time() -> No
 
 def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None:
     """A majority denies that it still sleeps, so the sealed copy may be outdated. Each worker needs
-    a response without a permit, so that its reads go to rqlited instead."""
+    a response without a permit, so that its reads try again, or go to rqlited."""
     node = hibernating_member("p1", record(seal=Seal(EPOCH, applied=9)))
     node.step(ip.WorkerJoined, worker=2)
     proof = node.step(ip.ReadSealed, worker=1, app="myapp", name="users").sent_one(
@@ -137,7 +137,7 @@ def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None
     effects = node.receive(ms.CurrentResponse(DATABASE, proof.number, asleep=False), sender="p3")
 
     assert effects.all_actions == [
-        fx.SealedCopy(worker, "myapp", "users", open=False) for worker in (1, 2)
+        fx.SealedCopy(worker, "myapp", "users", open=False, retry=True) for worker in (1, 2)
     ]
     assert node.time_until("current") is None
 
