@@ -132,9 +132,14 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
     if enough(work.asleep, replica.record):
         _prove(turn, replica, work)
     elif enough(work.awake, replica.record):
-        # If this member still sleeps, the others are ahead of it. They may be changing the members
-        # and not waking, which this one will learn in a moment.
-        sealed.end_current(turn, replica, retry=replica.state == "hibernating")
+        _on_denied(turn, replica)
+
+
+def _on_denied(turn: Turn, replica: Replica) -> None:
+    """End a round that other members have denied. If this member still sleeps, its reads are tried
+    again, because the others may be changing the members and not waking. It will learn that in a
+    moment."""
+    sealed.end_current(turn, replica, retry=replica.state == "hibernating")
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
@@ -150,6 +155,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
         backoff = max(waited, limits.CURRENT_TIMEOUT)
         turn.after("current", replica.incarnation, min(backoff, limits.CURRENT_LONGEST - waited))
         _request(turn, replica, work)
+    elif work.awake and waited < limits.CURRENT_LONGEST:
+        _on_denied(turn, replica)
     else:
         sealed.end_current(turn, replica)
 

@@ -665,7 +665,9 @@ def test_P34_restarted_member_does_not_read_a_file_that_may_lack_writes(row: Any
     node = ready_node("p2", *member_rows(record(seal=Seal(EPOCH, applied=9))), row)
 
     effects = node.step(ip.ReadSealed, WORKER, "myapp", "users")
+    effects += node.advance(limits.CURRENT_LONGEST)
 
+    assert not effects.sent(ms.CurrentRequest)
     assert permits(effects) == [(WORKER, False)]
 
 

@@ -64,6 +64,14 @@ def test_read_is_retried_if_the_other_members_are_ahead() -> None:
     assert members_respond(node, worker_reads(node), asleep=False).action(fx.SealedCopy) == RETRY
 
 
+def test_read_is_retried_if_one_member_is_ahead_and_the_other_is_down() -> None:
+    node = hibernating_member("p2", SEALED)
+    node.peer_goes_down("p3")
+    request = worker_reads(node).sent_one(ms.CurrentRequest)
+    node.receive(ms.CurrentResponse(DATABASE, request.number, asleep=False), sender="p1")
+    assert node.advance(limits.CURRENT_TIMEOUT).action(fx.SealedCopy) == RETRY
+
+
 @pytest.mark.parametrize("epoch", [NEXT_EPOCH, NEXT_EPOCH + 1], ids=["first attempt", "second"])
 def test_read_of_a_fenced_database_waits_and_then_gets_the_next_generation(epoch: int) -> None:
     node = member_that_accepted(epoch)
