@@ -192,9 +192,16 @@ def awaits_successor(replica: Replica) -> bool:
     not have the next generation yet. That one will be sealed too, so a read waits for it instead of
     waking the database."""
     fetches = (
-        replica.state == "hibernating" and replica.fence.fetches and bootstrap.pending(replica)
+        replica.state == "hibernating" and replica.gate.awaits_origin and bootstrap.pending(replica)
     )
     return replica.record.seal is not None and (replica.state == "fenced" or fetches)
+
+
+def resume_reads(turn: Turn, replica: Replica, *, awaits_origin: bool) -> None:
+    """Make the reads that have waited for the next generation try again. If ``awaits_origin`` is
+    set, they will wait once more, until this member has fetched its data."""
+    replica.gate.awaits_origin = awaits_origin and replica.record.seal is not None
+    end_current(turn, replica, retry=True)
 
 
 def _about_to_start(replica: Replica) -> bool:

@@ -216,6 +216,9 @@ class GateState:
     """For each worker, the number of its running queries as of its last report."""
     readers: Readers = Factory(Readers)
     current: rounds.CurrentRound | None = None
+    awaits_origin: bool = False
+    """Whether this member has entered a sealed generation without its initial data, and the first
+    attempt to fetch that is still running. Reads wait for it."""
     bypassed_until: int = 0
     """Until this time, this node routes its clients to another member that serves, and does not let
     them wait for the local rqlited to start."""
@@ -365,9 +368,6 @@ class FenceState:
     holds: bool = False
     """Whether this member already has the initial data of the new generation, because it fetched
     that when it accepted the generation."""
-    fetches: bool = False
-    """Whether this member has entered the new generation without that data, and its first attempt
-    to fetch it is still running."""
     unreadable: bool = False
     """Whether this member could not read its Raft log when a coordinator last requested the end of
     it. If so, the member does not count for the reconfiguration's majority."""

@@ -104,7 +104,10 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "H5",
         "a member that hibernates is not fenced",
         replaced(Replica, "ended", property(only_superseded)),
-        "restore_races_a_wake",
+        UnitTest(
+            "reconfigure/test_member_rules",
+            "test_H5_fence_ends_the_reads_of_the_sealed_file",
+        ),
     ),
     Ablation(
         "H5",

@@ -153,6 +153,7 @@ async def scans(node: LocalNode, tasks: trio.Nursery) -> None:
             node.state,
             _UNUSED,
             _UNUSED,
+            _UNUSED,
             node.network,
             run_of=_UNUSED,
             live=node.live,
@@ -174,7 +175,8 @@ async def scans(node: LocalNode, tasks: trio.Nursery) -> None:
     commands = Migrations(node.state, sets, _UNUSED, rehearsals, 60)
     files = {"1_users.sql": "CREATE TABLE users (id)"}
     async with measured("push: rehearse the first one of a set"):
-        await commands.push(migrations.PushMigrations(app=APP, match="t-*", files=files))
+        push = migrations.PushMigrations(app=APP, match="t-*", files=files)
+        await commands.push(push, Request(OPERATOR))
     async with measured("push: one poll of its status"):
         (status,) = await commands.status(migrations.ListMigrations(app=APP))
     assert (status.databases, status.unknown) == (len(node.state.records), 0)
