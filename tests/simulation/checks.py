@@ -76,10 +76,16 @@ def expired(cluster: Cluster, tenant: Tenant) -> None:
         assert not old, f"{place} keeps writes of weeks ago: {old}"
     for machine in cluster.machines:
         files = machine.directories.replica(f"{APP}_{tenant.name}", tenant.id)
-        if files.raft_log.exists() and machine.parts.supervisor.run_of(tenant.id) is None:
-            writes = filter(None, map(write_of, boltdb.backwards(files.raft_log)))
-            old = [write.index for write in writes if write.time < oldest]
+        if not files.raft_log.exists():
+            continue
+        writes = filter(None, map(write_of, boltdb.backwards(files.raft_log)))
+        old = [write.index for write in writes if write.time < oldest]
+        if machine.parts.supervisor.run_of(tenant.id) is None:
             assert not old, f"the Raft log on {machine} keeps writes of weeks ago: {old}"
+        elif old:
+            # Until history has these writes, its checkpoint keeps the rows that they have deleted.
+            head = History(machine.directories.histories / tenant.id).timeline().head()
+            assert head and head.index >= max(old), f"{machine} has not archived {old} for weeks"
 
 
 def is_evicted(cluster: Cluster, tenant: Tenant) -> bool:

@@ -769,9 +769,7 @@ class Bucket(Service):
             if history in self._state.records and not self._state.syncing:
                 bookmarks = self._histories.retention.bookmarks(history)
                 left = self._prefix.prune(history, cutoff, bookmarks)
-                # The members of an awake database archive these writes too, and then replace them
-                # by a checkpoint.
-                if compaction.stale_head(left, cutoff) and history not in self._state.awake:
+                if compaction.stale_head(left, cutoff):
                     self._stale.add(history)
 
     async def _save_stale(self) -> None:
