@@ -3,13 +3,14 @@ changed."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing
 from typing import Any
 
 import pytest
 import trio
 
+from protocol.wire.records import Record
 from runtime.common.operations import migrations as operations
 from runtime.node.migrations import rollouts
 from runtime.node.scans import selection
@@ -80,6 +81,10 @@ async def sleep(life: Life, name: str) -> None:
     await trio.sleep(2)
 
 
+def phase(records: Mapping[str, Record], name: str) -> str:
+    return next(record.phase for record in records.values() if record.creation.name == name)
+
+
 async def status(life: Life, node: int = 0) -> dict[str, Any]:
     return (await life._insist(node, "GET admin/migration/list", **SET)).body["items"][0]
 
@@ -110,6 +115,8 @@ def test_push_reads_a_hibernating_database_once_and_the_status_follows_its_chang
         assert await schemas(life) == {1: 4, 2: 1}
 
         await execute(life, "m2", "INSERT INTO cell VALUES (2)")
+        records = life.cluster.machines[0].parts.node.state.records
+        await life._until("the record of the wake", lambda: phase(records, "m2") == "active")
         assert await schemas(life) == {1: 3, 2: 2}
         await sleep(life, "m2")
         await life._insist(0, "POST database/drop", database="m3")
