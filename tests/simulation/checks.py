@@ -85,7 +85,8 @@ def expired(cluster: Cluster, tenant: Tenant) -> None:
         elif old:
             # Until history has these writes, its checkpoint keeps the rows that they have deleted.
             head = History(machine.directories.histories / tenant.id).timeline().head()
-            assert head and head.index >= max(old), f"{machine} has not archived {old} for weeks"
+            archived = head.index if head else 0
+            assert archived >= max(old), f"{machine} has not archived {old} for weeks"
 
 
 def is_evicted(cluster: Cluster, tenant: Tenant) -> bool:
