@@ -266,20 +266,24 @@ def test_write_during_a_build_ends_it_and_is_not_lost(run: Run, builds: Builds) 
     run(scene)
 
 
-def test_build_that_a_restore_overtakes_is_discarded(run: Run, builds: Builds) -> None:
+def test_build_that_a_restore_overtakes_is_discarded_and_its_read_waits_for_the_next(
+    run: Run, builds: Builds
+) -> None:
     async def scene(life: Life) -> None:
         first = life.cluster.machines[0]
         await life._insist(0, "POST database/bookmark", database="t0", name="after")
         await restore(life)
         builds.delay_s = 4
+
+        async def read_restored() -> None:
+            assert await read(first) == (1, True)
+
         async with trio.open_nursery() as nursery:
-            # This read must not wake the database when it finds that there is no file.
-            fields = {"database": "t0", "sql": "SELECT 1", "wake": False}
-            nursery.start_soon(first.request, "POST", "database/query", fields, "")
+            nursery.start_soon(read_restored)
             await trio.sleep(0.5)
+            builds.delay_s = 0
             await restore(life, "after")
-        builds.delay_s = 0
-        assert await read(first) == (1, True)
+        await read_restored()
 
     run(scene)
 

@@ -95,17 +95,21 @@ class OriginFiles:
         return self._lacking(incarnation) is not None
 
     async def provide(self, incarnation: str) -> bool:
-        """Build the replica's origin file if it is missing. Returns False if it is still missing
-        afterwards. If the caller is cancelled, the build goes on."""
-        if (record := self._lacking(incarnation)) is None:
-            return True
-        build = self._builds.get(incarnation)
-        if build is None or build.record.generation != record.generation:
-            self.cancel(incarnation)
-            build = self._builds[incarnation] = _Build(record)
-            self._tasks.start_soon(self._run, build)
-        await build.ended.wait()
-        return not self.is_missing(incarnation)
+        """Build the replica's origin file if it is missing, and again if a new generation
+        overtakes the build. Returns False if a build has failed. If the caller is cancelled, the
+        build goes on."""
+        attempted = None
+        while (record := self._lacking(incarnation)) is not None:
+            if record.generation == attempted:
+                return False
+            attempted = record.generation
+            build = self._builds.get(incarnation)
+            if build is None or build.record.generation != record.generation:
+                self.cancel(incarnation)
+                build = self._builds[incarnation] = _Build(record)
+                self._tasks.start_soon(self._run, build)
+            await build.ended.wait()
+        return True
 
     def cancel(self, incarnation: str) -> None:
         """Stop the build of the replica's origin file, if there is one, because nobody will read
