@@ -326,6 +326,8 @@ class Life:
 
     async def vacuum(self, tenant: int, node: int) -> None:
         chosen = self._tenant(tenant)
+        # The rows stay the same, but an older cursor expires with this write.
+        chosen.now.until = min(chosen.now.until, self.cluster.now())
         await self._insist(node, "POST database/exec", database=chosen.name, sql="VACUUM")
         await self._observe(chosen, node)
 
