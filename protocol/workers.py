@@ -249,3 +249,5 @@ class Described:
     restored: int = 0
     """The number of the generation (the Raft group) that began with the database's last restore or
     recovery, or 0 if it has had none."""
+    max_size: int = 0
+    """The database's own size limit in bytes, or 0. It is out of date in a cached response."""

@@ -48,7 +48,12 @@ def on_describe(turn: Turn, query: DescribeDatabase) -> None:
         restored = record.receipts[-1].generation if record.receipts else 0
         turn.act(
             Described(
-                query.request, record.incarnation, record.phase, record.token_generation, restored
+                query.request,
+                record.incarnation,
+                record.phase,
+                record.token_generation,
+                restored,
+                record.max_size,
             )
         )
 

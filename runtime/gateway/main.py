@@ -180,6 +180,7 @@ class Components:
             sealed,
             self.sessions,
             self.schema_gate,
+            storage,
             self.metrics.record,
             past.present,
         )

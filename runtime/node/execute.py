@@ -695,6 +695,7 @@ class Executor:
         if action.open:
             assert action.seal is not None
             files = self._directories.replica(action.internal, action.incarnation)
+            frame = evolve(frame, max_size=self._max_size_of(action.incarnation))
             frame = self._sealed_files.describe(frame, files, action.seal)
         self._gateway.send(action.worker, frame)
 

@@ -16,13 +16,15 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from runtime.common.machine.quota import NOTHING, Full
 from runtime.common.sql.lexer import MIGRATE
 from runtime.gateway.pool.child import Ended
 from runtime.gateway.routing.schema_gate import KnownSets, SchemaGate
+from runtime.gateway.routing.sealed import SealedReader
 from runtime.node.migrations import rollouts
 from runtime.node.migrations.commands import Migrations
 from runtime.node.network.rpc import PeerRejected
-from tests.simulation.cluster import MACHINE, Machine, Response
+from tests.simulation.cluster import APP, MACHINE, Machine, Response
 from tests.simulation.life import Life, Options
 from tests.simulation.rqlited import Rqlited
 from tests.simulation.sandboxes import SqlSandbox
@@ -460,9 +462,48 @@ def test_read_of_a_sleeper_gets_a_pending_migration_only_while_its_set_allows_it
         await rollout.settled()
         for node in range(3):
             assert (await read_asleep(node)).body["items"] == [{"value": 1}]
+        route, fields = COMMANDS["pause"]
+        paused = await rollout.life._insist(0, route, **fields)
+        assert "serve their older schema again" in paused.body["detail"]
+        assert (await read_asleep(0)).body["items"] == [{"value": 1, "old": "kept"}]
         await rollout.command("undo")
         await rollout.settled()
         for node in range(3):
             assert (await read_asleep(node)).body["items"] == [{"value": 1, "old": "kept"}]
+
+    run(scene)
+
+
+@pytest.mark.parametrize("is_sealed", [True, False], ids=["sealed", "from history"])
+@pytest.mark.parametrize("of", ["database", "application"])
+def test_read_of_a_sleeper_does_not_get_a_migration_that_its_quota_will_reject(
+    run: Run, of: str, is_sealed: bool
+) -> None:
+    async def scene(rollout: Rollout) -> None:
+        life = rollout.life
+        fields = {"database": "t0", "sql": "SELECT * FROM cell"}
+
+        async def read_with_limit(max_size: int) -> Response:
+            if of == "database":
+                await life._insist(0, "POST admin/database/set", name="t0", max_size=max_size)
+            elif max_size == 1 << 20:
+                # The simulation does not run the monitor of sizes, which would report this.
+                for machine in life.cluster.machines:
+                    machine.call(machine.parts.gateway.limit, Full({}, {APP: NOTHING}))
+            await trio.sleep(2)
+            return await life._request(0, "POST database/query", wake="never", **fields)
+
+        await rollout.send("CREATE TABLE padding AS SELECT zeroblob(1100000)")
+        await life._insist(0, "POST admin/database/sleep", name="t0")
+        await trio.sleep(2)
+        rollout.monkeypatch.setattr(rollouts, "_EARLY_WAVES", {"first": slice(0), "ten": slice(0)})
+        await rollout.push(FIRST, f"{SECOND}; CREATE TABLE filler AS SELECT zeroblob(100000)")
+        await rollout.settled()
+        if not is_sealed:
+            rollout.monkeypatch.setattr(SealedReader, "read", AsyncMock(return_value=None))
+        assert (await read_with_limit(100 << 20)).body["items"] == [{"value": 1}]
+        assert (await read_with_limit(1 << 20)).problem == "hibernating"
+        stored = await life._insist(0, "POST database/query", **fields)
+        assert stored.body["items"] == [{"value": 1, "old": "kept"}]
 
     run(scene)

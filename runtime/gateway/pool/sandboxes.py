@@ -272,13 +272,21 @@ class Sandboxes:
         raise AssertionError
 
     async def read(
-        self, call: Call, request: Request, source: Source, batches: int = 0, migration: bytes = b""
+        self,
+        call: Call,
+        request: Request,
+        source: Source,
+        batches: int = 0,
+        migration: bytes = b"",
+        max_size: int = 0,
     ) -> Reply:
         """Run one read in a sandbox of its own, and return the reply. Its status is ``behind`` if
-        the files have fewer than ``batches`` committed batches. For ``migration``, see
-        :attr:`SandboxJob.migration`. Raises :class:`Retry` and :class:`ApiError`."""
+        the files have fewer than ``batches`` committed batches. For ``migration`` and
+        ``max_size``, see :class:`SandboxJob`. Raises :class:`Retry` and :class:`ApiError`."""
         restrict(request, call)
-        job = SandboxJob(source.name, [request], None, batches, migration=migration)
+        job = SandboxJob(
+            source.name, [request], None, batches, migration=migration, max_size=max_size
+        )
         try:
             return await self.run((call.app, request.database), source, job, [call], call.deadline)
         except Crashed as crashed:

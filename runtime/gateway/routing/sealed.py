@@ -178,7 +178,7 @@ class SealedReader:
         self,
         call: Call,
         name: str,
-        run: Callable[[Source], Coroutine[Any, Any, Reply]],
+        run: Callable[[Source, int], Coroutine[Any, Any, Reply]],
         *,
         wake_later: bool,
     ) -> Reply | None:
@@ -208,7 +208,7 @@ class SealedReader:
         self,
         call: Call,
         name: str,
-        run: Callable[[Source], Coroutine[Any, Any, Reply]],
+        run: Callable[[Source, int], Coroutine[Any, Any, Reply]],
         *,
         wake_later: bool,
     ) -> Reply | None:
@@ -297,7 +297,7 @@ class SealedReader:
 
 
 async def _while_sealed(
-    replica: SealedReplica, run: Callable[[Source], Coroutine[Any, Any, Reply]]
+    replica: SealedReplica, run: Callable[[Source, int], Coroutine[Any, Any, Reply]]
 ) -> Reply | None:
     """Call ``run`` on a sealed replica's file, and return the reply. Return None if the file cannot
     be read, or if a check before or after the read finds that it has changed since it was
@@ -305,7 +305,8 @@ async def _while_sealed(
     if not is_sealed(replica.path, replica.stat):
         return None
     try:
-        reply = await run(Source(f"{replica.path} {replica.stat}", (replica.path,), cached=False))
+        source = Source(f"{replica.path} {replica.stat}", (replica.path,), cached=False)
+        reply = await run(source, replica.max_size)
     except Retry:
         return None
     except ApiError as problem:

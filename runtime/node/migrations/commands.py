@@ -356,6 +356,11 @@ class Migrations(Service):
         detail = (
             f"{_label(arguments)} is paused: no database goes beyond schema {migration_set.allowed}"
         )
+        if migration_set.released:
+            detail += (
+                f"; hibernating ones that were only read with schema {migration_set.plan.last} "
+                "serve their older schema again"
+            )
         return await self._stopped(operations.PAUSE, arguments, detail)
 
     @handles(operations.RESUME)

@@ -2,7 +2,8 @@
 that a read need not wake the database.
 
 The read must get the rows that the real migration will store later. So the attempt is abandoned if
-a migration uses the clock or randomness, and also if it fails or exceeds a budget of work.
+a migration uses the clock or randomness, and also if it fails, or exceeds a quota or a budget
+of work.
 
 See ``specs/design/migrations.md#reads-without-a-wake``.
 """
@@ -18,8 +19,9 @@ import msgspec
 from attrs import define
 
 from runtime.common.confinement.sql_limits import Limits
+from runtime.common.pages.layout import PAGE
 from runtime.common.pages.wal_view import Borrowed
-from runtime.common.sql.messages import Statement, decode
+from runtime.common.sql.messages import SandboxJob, Statement, decode
 from runtime.common.sql.plans import Plan
 from runtime.sandbox.inner import Written
 from runtime.sandbox.migrations import tool_tables
@@ -55,6 +57,8 @@ class _Migrated:
     pages: Written
     hidden: set[str]
     """The lower-case names of the tables whose rows will differ after the real migration."""
+    grown_to: int
+    """The bytes that the database uses afterwards, or 0 if the migrations have taken no pages."""
 
 
 class _Attempt(MigratingConnection):
@@ -78,7 +82,8 @@ class _Attempt(MigratingConnection):
         self.adopt(None)
         self.file.writable = True
         self._migrate(migration)
-        return _Migrated(self.file.written(), self._varying_tables())
+        grown_to = self.file.pages_in_use * PAGE if self.file.growth > 0 else 0
+        return _Migrated(self.file.written(), self._varying_tables(), grown_to)
 
     def _varying_tables(self) -> set[str]:
         """Most migration tools store the time of each migration in their table. If that counted as
@@ -116,9 +121,10 @@ class PendingMigrations:
     """The database's head and the encoded migration of the last attempt."""
     _migrated: _Migrated | None = None
 
-    def show(self, connection: Connection, migration: bytes, schema: tuple[int, str]) -> None:
-        """Have the connection show its database with ``schema``, if that needs no wake. Otherwise
-        the database stays behind. ``migration`` is :attr:`SandboxJob.migration`."""
+    def show(self, connection: Connection, job: SandboxJob, schema: tuple[int, str]) -> None:
+        """Have the connection show its database with ``schema``, by applying the job's migration,
+        if that needs no wake. Otherwise the database stays behind."""
+        migration = job.migration
         if self._attempted != (connection.file.head, migration):
             self._attempted = connection.file.head, migration
             self._migrated = None
@@ -128,6 +134,6 @@ class PendingMigrations:
             # Whatever goes wrong here, the real migration meets it again, and reports it.
             with closing(attempt), suppress(Exception):
                 self._migrated = attempt.apply(statement, connection.deadline)
-        if self._migrated is not None:
+        if self._migrated is not None and not 0 < job.max_size < self._migrated.grown_to:
             connection.show(self._migrated.pages, schema)
             connection.hide(self._migrated.hidden)

@@ -36,7 +36,7 @@ class Worker:
         """Read the replica, with ``sandbox`` in the place of the query. ``token_for`` is the
         incarnation to which the caller is limited."""
 
-        async def run(_source: Source) -> Reply:
+        async def run(_source: Source, _max_size: int) -> Reply:
             return sandbox(self) or ROWS
 
         gates = Gates(1, LEASE_S, lambda _frame: None, lambda: self.now)

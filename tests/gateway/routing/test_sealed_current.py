@@ -47,7 +47,7 @@ def reader(node: Node) -> sealed.SealedReader:
 
 
 async def read(here: sealed.SealedReader, node: Node, *, wake_later: bool = False) -> object:
-    async def run(source: Source) -> Reply:
+    async def run(source: Source, _max_size: int) -> Reply:
         node.read += source.paths
         return Reply("done", [Outcome()])
 
