@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from protocol.effects import BeginGeneration
-from runtime.common.machine.directories import ReplicaFiles
+from runtime.common.machine.directories import Aside, Directories, ReplicaFiles
 from runtime.node.history import origin_files, prebuilds
 from runtime.node.history.origin_files import OriginFiles
 from runtime.node.history.service import Histories
@@ -172,6 +172,26 @@ def test_restored_database_shows_its_origin_and_not_the_file_that_its_members_ha
             assert await read_everywhere(life) == {(value, True)}
         await trio.sleep(1)
         assert scratch_files(life) == []
+
+    run(scene)
+
+
+def test_superseded_replica_is_deleted_without_a_search_of_all_histories(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    searched: set[str] = set()
+    aside = Directories.aside
+
+    def noting(self: Directories, incarnation: str = "*") -> list[Aside]:
+        searched.add(incarnation)
+        return aside(self, incarnation)
+
+    async def scene(life: Life) -> None:
+        monkeypatch.setattr(Directories, "aside", noting)
+        await restore(life)
+        await trio.sleep(5)
+        assert searched == {life.tenants[0].id}
+        assert [aside(machine.directories) for machine in life.cluster.machines] == [[]] * 3
 
     run(scene)
 

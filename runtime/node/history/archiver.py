@@ -201,7 +201,7 @@ class Archiver:
         for aside in self._directories.aside(incarnation):
             if self.superseded(aside.files, current):
                 shutil.rmtree(aside.place, ignore_errors=True)
-                self._directories.moves += 1
+                self._directories.changed_aside.add(incarnation)
 
     async def link(self, incarnation: str) -> None:
         """Create the ``link`` segment of the database's current generation if this node's history

@@ -47,7 +47,7 @@ _ASIDE_S: Final = 86400.0
 is longer."""
 _POLL_S: Final = 2.0
 _AGAIN_S: Final = 60.0
-"""Seconds between two sweeps when nothing has changed. Within this time a new limit takes effect,
+"""Seconds between two sweeps of all leftovers. Within this time a new limit takes effect,
 and expired leftovers are deleted."""
 
 log = structlog.stdlib.get_logger("history")
@@ -111,37 +111,58 @@ class Leftovers(Service):
     reserve: DiskReserve
     _aside: dict[Path, Kept] = field(factory=dict[Path, Kept], init=False)
     _files: dict[str, int] = field(factory=dict[str, int], init=False)
+    _is_scanned: bool = field(default=False, init=False)
 
     async def run(self) -> None:
         """Sweep whenever the leftovers change or the disk is short, and otherwise once a minute,
         until cancelled."""
-        seen = (-1, -1)
+        dropped_changes = -1
         due = 0.0
         while True:
             await timeouts.sleep_until_poll(_POLL_S)
-            changes = self.directories.moves, self.dropped.changes
+            is_due = trio.current_time() >= due
+            has_changed = self.directories.changed_aside or self.dropped.changes != dropped_changes
             relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
-            if self.node.state.syncing or (
-                changes == seen and trio.current_time() < due and not relief
-            ):
+            if self.node.state.syncing or not (is_due or has_changed or relief):
                 continue
+            dropped_changes = self.dropped.changes
             try:
-                await self._sweep(scan=changes[0] != seen[0])
+                await self._sweep(checks_all=is_due)
             except (OSError, HistoryError) as error:
                 # Leftovers that are not deleted only take disk space.
                 log.warning("leftovers not deleted", because=str(error))
-            seen = changes
-            due = trio.current_time() + _AGAIN_S
+            if is_due:
+                due = trio.current_time() + _AGAIN_S
 
-    async def _sweep(self, *, scan: bool) -> None:
+    async def _scan(self, *, checks_all: bool) -> set[str]:
+        """Update the list of the replicas that were set aside, and return the incarnations whose
+        replicas were listed: those that have changed or, with ``checks_all``, that have any. Only
+        the first scan searches all histories. Otherwise each move of a replica would cost in
+        proportion to the number of databases."""
+        changed = self.directories.changed_aside
+        listed = {changed.pop() for _ in range(len(changed))}
+        if checks_all:
+            listed |= {kept.incarnation for kept in self._aside.values()}
+        patterns = sorted(listed) if self._is_scanned else ["*"]
+        self._is_scanned = False  # If this scan fails, the next one has to find what it has missed.
+        found = await threads.run(
+            lambda: [aside for pattern in patterns for aside in self.directories.aside(pattern)]
+        )
+        known = self._aside
+        self._aside = {
+            place: kept for place, kept in known.items() if kept.incarnation not in listed
+        }
+        for aside in found:
+            self._aside[aside.place] = known.get(aside.place) or await threads.run(_measure, aside)
+        self._is_scanned = True
+        return {aside.files.incarnation for aside in found}
+
+    async def _sweep(self, *, checks_all: bool) -> None:
+        """Delete the leftovers that are not needed. Unless ``checks_all`` is set, only new replicas
+        are compared with their history."""
         notes = dict(self.dropped.notes)
         records = self.node.state.records
-        if scan:
-            aside_replicas = await threads.run(self.directories.aside)
-            self._aside = {
-                aside.place: self._aside.get(aside.place) or await threads.run(_measure, aside)
-                for aside in aside_replicas
-            }
+        listed = await self._scan(checks_all=checks_all)
         self._files = {
             key: self._files.get(key) or await threads.run(self.histories.history(key).usage)
             for key, note in notes.items()
@@ -162,7 +183,9 @@ class Leftovers(Service):
                 self.node.state, self.node.clock(), leftover.incarnation
             )
             if leftover.incarnation not in needed and (
-                moved or leftover.since + keep_s <= now or await self._superseded(leftover)
+                moved
+                or leftover.since + keep_s <= now
+                or (leftover.incarnation in listed and await self._superseded(leftover))
             ):
                 needless.append(leftover)
         deleted_first = records.keys() | {key for key, note in notes.items() if note.expires}
