@@ -16,6 +16,7 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from runtime.common.channel.frames import MigrationSets, SetsLoaded
 from runtime.common.machine.quota import NOTHING, Full
 from runtime.common.sql.lexer import MIGRATE
 from runtime.gateway.pool.child import Ended
@@ -24,6 +25,7 @@ from runtime.gateway.routing.sealed import SealedReader
 from runtime.node.migrations import rollouts
 from runtime.node.migrations.commands import Migrations
 from runtime.node.network.rpc import PeerRejected
+from runtime.node.workers.workers import GatewayHost
 from tests.simulation.cluster import APP, MACHINE, Machine, Response
 from tests.simulation.life import Life, Options
 from tests.simulation.rqlited import Rqlited
@@ -505,5 +507,21 @@ def test_read_of_a_sleeper_does_not_get_a_migration_that_its_quota_will_reject(
         assert (await read_with_limit(1 << 20)).problem == "hibernating"
         stored = await life._insist(0, "POST database/query", **fields)
         assert stored.body["items"] == [{"value": 1, "old": "kept"}]
+
+    run(scene)
+
+
+def test_joining_node_lets_no_call_pass_before_it_has_read_the_sets(run: Run) -> None:
+    published: list[type] = []
+    publish = GatewayHost.publish
+
+    def noting(gateway: GatewayHost, frame: MigrationSets | SetsLoaded) -> None:
+        published.append(type(frame))
+        publish(gateway, frame)
+
+    async def scene(rollout: Rollout) -> None:
+        rollout.monkeypatch.setattr(GatewayHost, "publish", noting)
+        await rollout.life.replace(2)
+        assert published == [MigrationSets, SetsLoaded]
 
     run(scene)
