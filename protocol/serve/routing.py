@@ -40,16 +40,18 @@ def route(turn: Turn, record: Record, request: int) -> None:
         served = f"{label_of(internal)} is served by {others}, not by this node" if others else ""
         turn.answer(request, "not-a-member", "; ".join(filter(None, (here, served))))
     elif serves(turn, record):
-        hops = gateways(turn, record)
-        turn.state.lookups.discard(request)
-        turn.state.room_waits.pop(request, None)
-        turn.act(
-            Route(request, record.incarnation, record.creation.app, record.creation.name, hops)
-        )
+        _forward(turn, record, request)
     elif record.phase in ("active", "hibernating"):
         _seek(turn, record, request)
     else:
         turn.answer(request, "instance-failed", f"{label_of(internal)} is {record.phase}")
+
+
+def _forward(turn: Turn, record: Record, request: int) -> None:
+    hops = gateways(turn, record)
+    turn.state.lookups.discard(request)
+    turn.state.room_waits.pop(request, None)
+    turn.act(Route(request, record.incarnation, record.creation.app, record.creation.name, hops))
 
 
 def serves(turn: Turn, record: Record) -> bool:
@@ -121,7 +123,7 @@ def _members(turn: Turn, record: Record) -> str:
 def would_wake(turn: Turn, record: Record) -> bool:
     """Return whether routing a client to this database would begin a wake."""
     asleep = record.phase == "hibernating" and not serves(turn, record)
-    return asleep and record.incarnation not in turn.state.seeking
+    return asleep and bool(record.members) and record.incarnation not in turn.state.seeking
 
 
 def _seek(turn: Turn, record: Record, request: int) -> None:
@@ -149,7 +151,8 @@ def _seek(turn: Turn, record: Record, request: int) -> None:
 
 def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
     """Send a wake intent if the database hibernates, and set the timer for the next attempt."""
-    if record.phase == "hibernating":
+    seeking.is_unplaced = not record.members
+    if record.phase == "hibernating" and record.members:
         seeking.epoch = record.version.epoch
         turn.broadcast(WakeIntent(record.incarnation, seeking.epoch))
     turn.state.timers.set(
@@ -201,6 +204,12 @@ def on_record(turn: Turn, record: Record) -> list[int]:
     asleep."""
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
+        return []
+    if seeking.is_unplaced and gateways(turn, record):
+        # A restored database has got its members. They can serve a read without a wake, and wake
+        # the database themselves for a write.
+        for request in end_wait(turn, record.incarnation):
+            _forward(turn, record, request)
         return []
     replica = turn.state.replicas.get(record.incarnation)
     # A retry would send another intent, whose responses would bring this record again.

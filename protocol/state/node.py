@@ -85,6 +85,8 @@ class Seeking:
     epoch: int = 0
     """The epoch of the hibernation that this node has requested the members to end (P40), or 0 if
     it has requested no wake."""
+    is_unplaced: bool = False
+    """Whether the database has no members yet, because the cluster is still being restored."""
     waiters: list[int] = Factory(list[int])
     rejected_by: set[Peer] = Factory(set[Peer])
     """The members whose disks have had no room for the database during this wait."""

@@ -4,31 +4,15 @@ members."""
 from __future__ import annotations
 
 import pytest
-from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.cluster import directory
+from protocol.effects import Route
 from protocol.limits import SECOND
-from protocol.reconfigure import successor
-from protocol.state.founding import Founding
-from protocol.wire.records import Generation, LogEnd, Origin, Position
-from tests.protocol.setups import agreed, asleep, message_with, record
+from protocol.wire.records import Position
+from tests.protocol.reconfigure.restored import restored
+from tests.protocol.setups import agreed, message_with, record
 from tests.protocol.several import Several
-
-
-def restored(founder: str = "p1", replicas: int = 3, *, evicted: bool = True) -> Several:
-    """Three nodes, whose one database has no members yet."""
-    old = evolve(record(asleep()), token_generation=4)
-    origin = Origin(old.incarnation, Position(1, 7))
-    generation = Generation(2, origin, 9, LogEnd(1, 0, 9), evicted)
-    founding = Founding((successor.unplaced(old, generation, founder, replicas),))
-    world = Several(3, replicas, up=())
-    world.now, world.founder = 100 * SECOND, founder  # A later time gives the new stores other ids.
-    world.machines[founder].rows = {row.key: row.value for row in founding.writes()}
-    for peer in world.machines:
-        world.boot(peer)
-    world.run(3 * SECOND)
-    return world
 
 
 def order(world: Several, kind: type, peer: str = "p1", **fields: object) -> str | None:
@@ -56,6 +40,17 @@ def test_restored_database_keeps_its_incarnation_and_serves_after_a_recovery(
     assert world.problem(waiting) is None
     assert message_with(world) == ""
     agreed(world)
+
+
+@pytest.mark.parametrize("peer", ["p1", "p2"])
+def test_client_that_has_waited_for_the_members_is_sent_to_them_without_a_wake(peer: str) -> None:
+    """A member's gateway can read the database while it sleeps."""
+    world = restored(evicted=False)
+    waiting = world.query(peer)
+    assert order(world, ip.Recover, key="k", bucket=record(world).generation.start) is None
+    assert isinstance(world.answers[waiting], Route)
+    assert record(world).phase == "hibernating"
+    assert not any(world.state(member).awake for member in world.machines)
 
 
 def test_name_of_an_unplaced_database_is_never_created_anew() -> None:

@@ -45,6 +45,7 @@ from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
 
 _POLL_S: Final = 0.2
+_AWAITED_POLL_S: Final = 0.05
 _RETRY_S: Final = 1.0
 _RECOVERIES: Final = 8
 _SHOWN: Final = 10
@@ -198,44 +199,79 @@ class Placement(Service):
 
     def __init__(self, node: LocalNode) -> None:
         self._node = node
-        self._placed = 0
+        self._share = 0
+        """How many databases this node has found without members, and had to place."""
+        self._placing: set[str] = set()
+        """The incarnations for which this node has an order running."""
 
     async def run(self) -> None:
         """Assign members to this node's share of the databases that have none, and return when all
         databases have members. Every node runs this. The progress is stored in the cluster's
         directory, so the work continues after a restart."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._place_awaited, nursery)
+            await self._place_share()
+            nursery.cancel_scope.cancel()
+        if self._share:
+            log.info("cluster restored", databases=self._share)
+
+    def _has_enough_nodes(self) -> bool:
+        state = self._node.state
+        return not state.syncing and len(self._node.live()) >= state.config.replication_factor
+
+    async def _place_share(self) -> None:
         node = self._node
         state = self._node.state
         while not state.store or state.syncing or _unplaced(state):
             await trio.sleep(_POLL_S)
-            if state.syncing or len(node.live()) < state.config.replication_factor:
-                continue
             queue = [
                 record
                 for record in _unplaced(state)
                 if orders.recoverer(state, record) == node.peer
             ]
+            self._share = max(self._share, len(queue))
+            if not self._has_enough_nodes():
+                continue
             # Clients wait until the migration sets can be read. So their databases go to the end of
-            # the list, from which `_place` takes first.
+            # the list, from which `_place_all` takes first.
             queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
             async with trio.open_nursery() as nursery:
                 for _ in range(_RECOVERIES):
-                    nursery.start_soon(self._place, queue)
-        if self._placed:
-            log.info("cluster restored", databases=self._placed)
+                    nursery.start_soon(self._place_all, queue)
 
-    async def _place(self, queue: list[Record]) -> None:
+    async def _place_all(self, queue: list[Record]) -> None:
         while queue:
-            record = queue.pop()
-            try:
-                await reconfiguration.recover(
-                    self._node, record.incarnation, record.generation.start
-                )
-                self._placed += 1
-            except Rejected as rejected:
+            await self._place(queue.pop().incarnation)
+
+    async def _place_awaited(self, nursery: trio.Nursery) -> None:
+        """Until cancelled, place the databases for which this node's clients wait. Their turn in
+        the queue of a large cluster may be minutes away."""
+        while True:
+            await trio.sleep(_AWAITED_POLL_S)
+            for incarnation, seeking in self._node.state.seeking.items():
+                if seeking.is_unplaced and self._has_enough_nodes():
+                    nursery.start_soon(self._place, incarnation)
+
+    async def _place(self, incarnation: str) -> None:
+        """Have members assigned to a database, unless it has some or is about to."""
+        records = self._node.state.records
+        if not _is_unplaced(records.get(incarnation)) or incarnation in self._placing:
+            return
+        record = records[incarnation]
+        self._placing.add(incarnation)
+        try:
+            await reconfiguration.recover(self._node, incarnation, record.generation.start)
+        except Rejected as rejected:
+            if _is_unplaced(records.get(incarnation)):  # Otherwise another node was faster.
                 name = record.creation.internal
                 log.warning("database not restored yet", database=name, because=str(rejected))
                 await trio.sleep(_RETRY_S)
+        finally:
+            self._placing.remove(incarnation)
+
+
+def _is_unplaced(record: Record | None) -> bool:
+    return record is not None and not record.members
 
 
 def _unplaced(state: NodeState) -> list[Record]:
