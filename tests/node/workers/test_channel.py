@@ -64,6 +64,7 @@ ANY_FRAME = st.one_of(
         st.booleans(),
         TEXTS,
         st.lists(NUMBERS).map(tuple),
+        NUMBERS,
         HOPS,
         st.booleans(),
     ),
