@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
@@ -73,7 +74,7 @@ def _balance(
     authority: Authority,
 ) -> Generator[str]:
     name, *arguments = command
-    program = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    program = shutil.which(name) or shutil.which(name, path=f"{sys.prefix}/bin:/usr/sbin")
     assert program is not None, f"{name} is not installed: run `make test-tools`"
     port = free_port()
     replacements = {"127.0.0.1:8080": f"127.0.0.1:{port}", **names}
