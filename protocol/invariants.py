@@ -23,7 +23,7 @@ def violations(state: NodeState) -> Iterator[str]:
         for invariant in _of_replica(state, replica):
             yield f"{replica.internal} ({replica.state}): {invariant}"
     for incarnation, seeking in state.seeking.items():
-        if incarnation not in state.records or not seeking.waiters:
+        if incarnation not in state.records or not (seeking.waiters or seeking.readers):
             yield (
                 f"{len(seeking.waiters)} clients wait for {incarnation} on other nodes, but a wait "
                 "needs a client and a database that exists (R38)"

@@ -124,7 +124,7 @@ def _chosen(turn: Turn, move: Move, count: int) -> list[str]:
     movable = (
         replica.incarnation
         for replica in replicas
-        if replica is not None and not replica.troubled and sleepers.due(turn, replica)
+        if replica is not None and sleepers.is_movable(turn, replica)
     )
     nearest = islice(movable, (max(0, count) + limits.SLEEPER_REPAIRS) * 2 * len(peers))
 

@@ -94,13 +94,15 @@ def due(turn: Turn, replica: Replica) -> bool:
     )
 
 
+def is_movable(turn: Turn, replica: Replica) -> bool:
+    """Return whether this node may give its replica of a hibernating database away now."""
+    return not replica.troubled and due(turn, replica)
+
+
 def may_move(turn: Turn, replica: Replica, target: Peer) -> bool:
-    """Return whether this node may give its replica of a hibernating database to ``target`` now."""
-    return (
-        due(turn, replica)
-        and not replica.troubled
-        and placement.may_move(turn.state, replica.record.peers, turn.me, target)
-    )
+    """Return whether the replica is movable, and ``target`` may take it."""
+    peers = replica.record.peers
+    return is_movable(turn, replica) and placement.may_move(turn.state, peers, turn.me, target)
 
 
 def _sleeps(replica: Replica) -> bool:

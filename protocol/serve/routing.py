@@ -12,8 +12,9 @@ from collections.abc import Sequence
 from protocol import limits
 from protocol.cluster import health
 from protocol.cluster.liveness import is_live
-from protocol.effects import Hop, Problem, Route
+from protocol.effects import Hop, Problem, Route, SealedCopy
 from protocol.ids import Peer, derived, label_of
+from protocol.inputs import ReadSealed
 from protocol.local import overload
 from protocol.serve import room
 from protocol.state.node import Seeking
@@ -40,18 +41,16 @@ def route(turn: Turn, record: Record, request: int) -> None:
         served = f"{label_of(internal)} is served by {others}, not by this node" if others else ""
         turn.answer(request, "not-a-member", "; ".join(filter(None, (here, served))))
     elif serves(turn, record):
-        _forward(turn, record, request)
+        hops = gateways(turn, record)
+        turn.state.lookups.discard(request)
+        turn.state.room_waits.pop(request, None)
+        turn.act(
+            Route(request, record.incarnation, record.creation.app, record.creation.name, hops)
+        )
     elif record.phase in ("active", "hibernating"):
         _seek(turn, record, request)
     else:
         turn.answer(request, "instance-failed", f"{label_of(internal)} is {record.phase}")
-
-
-def _forward(turn: Turn, record: Record, request: int) -> None:
-    hops = gateways(turn, record)
-    turn.state.lookups.discard(request)
-    turn.state.room_waits.pop(request, None)
-    turn.act(Route(request, record.incarnation, record.creation.app, record.creation.name, hops))
 
 
 def serves(turn: Turn, record: Record) -> bool:
@@ -133,11 +132,7 @@ def _seek(turn: Turn, record: Record, request: int) -> None:
     if would_wake(turn, record) and (error := overload.shortage(turn, creation.app)):
         room.wait(turn, creation.app, creation.name, [request], error)
         return
-    seeking = turn.state.seeking.get(record.incarnation)
-    if seeking is None:
-        deadline = turn.now + turn.state.config.wake_deadline
-        seeking = turn.state.seeking[record.incarnation] = Seeking(turn.now, deadline)
-        _seek_on(turn, record, seeking)
+    seeking = _seeking(turn, record)
     if len(seeking.waiters) >= limits.WAITERS:
         turn.answer(
             request,
@@ -149,9 +144,24 @@ def _seek(turn: Turn, record: Record, request: int) -> None:
         seeking.waiters.append(request)
 
 
+def await_members(turn: Turn, record: Record, read: ReadSealed) -> None:
+    """Hold a worker's request to read a database of a restored cluster, until that database has
+    members. It will be sealed then, so the read must not go on to wake it."""
+    _seeking(turn, record).readers.append(read)
+
+
+def _seeking(turn: Turn, record: Record) -> Seeking:
+    """Return this node's wait for the database, which is begun if there is none."""
+    seeking = turn.state.seeking.get(record.incarnation)
+    if seeking is None:
+        deadline = turn.now + turn.state.config.wake_deadline
+        seeking = turn.state.seeking[record.incarnation] = Seeking(turn.now, deadline)
+        _seek_on(turn, record, seeking)
+    return seeking
+
+
 def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
     """Send a wake intent if the database hibernates, and set the timer for the next attempt."""
-    seeking.is_unplaced = not record.members
     if record.phase == "hibernating" and record.members:
         seeking.epoch = record.version.epoch
         turn.broadcast(WakeIntent(record.incarnation, seeking.epoch))
@@ -205,12 +215,8 @@ def on_record(turn: Turn, record: Record) -> list[int]:
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
         return []
-    if seeking.is_unplaced and gateways(turn, record):
-        # A restored database has got its members. They can serve a read without a wake, and wake
-        # the database themselves for a write.
-        for request in end_wait(turn, record.incarnation):
-            _forward(turn, record, request)
-        return []
+    if seeking.readers and record.members:
+        return end_wait(turn, record.incarnation)
     replica = turn.state.replicas.get(record.incarnation)
     # A retry would send another intent, whose responses would bring this record again.
     if record.phase == "hibernating" and (
@@ -224,10 +230,14 @@ def on_record(turn: Turn, record: Record) -> list[int]:
 
 
 def end_wait(turn: Turn, incarnation: str) -> list[int]:
-    """Stop waiting for this database to wake. The caller must answer the returned requests."""
+    """Stop waiting for this database to wake, and have the reads that were held tried again. The
+    caller must answer the returned requests."""
     turn.cancel("seek", incarnation)
     seeking = turn.state.seeking.pop(incarnation, None)
     if seeking is None:
         return []
+    for read in seeking.readers:
+        if read.worker in turn.state.workers:
+            turn.act(SealedCopy(read.worker, read.app, read.name, retry=True))
     room.poll_now(turn)
     return seeking.waiters

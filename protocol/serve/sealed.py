@@ -108,10 +108,14 @@ def has_not_run_since(replica: Replica, epoch: int) -> bool:
 
 def deny(turn: Turn, read: ReadSealed, replica: Replica | None) -> None:
     """Respond to a worker that this node has no sealed file that it may read, and name the members
-    that may have one."""
+    that may have one. If there are no members yet, the response waits for them."""
     if read.worker not in turn.state.workers:
         return
-    hops = _elsewhere(turn, _named(turn, read), replica)
+    record = _named(turn, read)
+    if record is not None and not record.members:
+        routing.await_members(turn, record, read)
+        return
+    hops = _elsewhere(turn, record, replica)
     retry = replica is not None and _about_to_start(replica)
     turn.act(SealedCopy(read.worker, read.app, read.name, hops=hops, retry=retry))
 

@@ -46,6 +46,7 @@ from protocol.wire.messages import (
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
+from protocol.workers import ReadSealed
 
 
 @frozen
@@ -85,9 +86,10 @@ class Seeking:
     epoch: int = 0
     """The epoch of the hibernation that this node has requested the members to end (P40), or 0 if
     it has requested no wake."""
-    is_unplaced: bool = False
-    """Whether the database has no members yet, because the cluster is still being restored."""
     waiters: list[int] = Factory(list[int])
+    readers: list[ReadSealed] = Factory(list[ReadSealed])
+    """The workers' requests for a sealed replica that wait because the database has no members yet,
+    while the cluster is being restored."""
     rejected_by: set[Peer] = Factory(set[Peer])
     """The members whose disks have had no room for the database during this wait."""
 

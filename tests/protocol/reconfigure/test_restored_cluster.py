@@ -7,7 +7,6 @@ import pytest
 
 from protocol import inputs as ip
 from protocol.cluster import directory
-from protocol.effects import Route
 from protocol.limits import SECOND
 from protocol.wire.records import Position
 from tests.protocol.reconfigure.restored import restored
@@ -43,12 +42,18 @@ def test_restored_database_keeps_its_incarnation_and_serves_after_a_recovery(
 
 
 @pytest.mark.parametrize("peer", ["p1", "p2"])
-def test_client_that_has_waited_for_the_members_is_sent_to_them_without_a_wake(peer: str) -> None:
-    """A member's gateway can read the database while it sleeps."""
+def test_read_waits_for_the_members_and_is_then_served_without_a_wake(peer: str) -> None:
     world = restored(evicted=False)
-    waiting = world.query(peer)
+    creation = record(world).creation
+    read = {"worker": 1, "app": creation.app, "name": creation.name}
+    world.step(peer, ip.ReadSealed, **read)
+    world.run(SECOND)
+    assert peer not in world.sealed_copies
     assert order(world, ip.Recover, key="k", bucket=record(world).generation.start) is None
-    assert isinstance(world.answers[waiting], Route)
+    assert world.sealed_copies[peer].retry
+    world.step(peer, ip.ReadSealed, **read)
+    world.run(SECOND)
+    assert world.sealed_copies[peer].open
     assert record(world).phase == "hibernating"
     assert not any(world.state(member).awake for member in world.machines)
 

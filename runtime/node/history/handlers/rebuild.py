@@ -23,8 +23,10 @@ import structlog
 import trio
 from attrs import frozen
 
+from protocol.local import overload
 from protocol.reconfigure import orders, successor
 from protocol.report.advice import Finding
+from protocol.state.catalog import Group
 from protocol.state.founding import Founding
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
@@ -46,6 +48,7 @@ from runtime.node.services.service import Service
 
 _POLL_S: Final = 0.2
 _AWAITED_POLL_S: Final = 0.05
+_QUEUE_POLL_S: Final = 0.01
 _RETRY_S: Final = 1.0
 _RECOVERIES: Final = 8
 _SHOWN: Final = 10
@@ -226,39 +229,49 @@ class Placement(Service):
             await trio.sleep(_POLL_S)
             queue = [
                 record
-                for record in _unplaced(state)
-                if orders.recoverer(state, record) == node.peer
+                for group in _unplaced(state)
+                if orders.recoverer(state, group.example) == node.peer
+                for record in group.records.values()
             ]
             self._share = max(self._share, len(queue))
             if not self._has_enough_nodes():
                 continue
             # Clients wait until the migration sets can be read. So their databases go to the end of
-            # the list, from which `_place_all` takes first.
+            # the list, which is placed first.
             queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
             async with trio.open_nursery() as nursery:
-                for _ in range(_RECOVERIES):
-                    nursery.start_soon(self._place_all, queue)
+                while queue:
+                    for _ in range(min(self._room(), len(queue))):
+                        self._begin(nursery, queue.pop().incarnation)
+                    await trio.sleep(_QUEUE_POLL_S)
 
-    async def _place_all(self, queue: list[Record]) -> None:
-        while queue:
-            await self._place(queue.pop().incarnation)
+    def _room(self) -> int:
+        """Return how many more databases of the queue may be placed now. The databases for which
+        clients of any node wait count against the limit, so a node that lags serves only those,
+        and takes one from the queue whenever there is none."""
+        state = self._node.state
+        limit = 1 if overload.lags(state) else _RECOVERIES
+        return limit - len(self._placing | state.reconfigurations.keys())
 
     async def _place_awaited(self, nursery: trio.Nursery) -> None:
         """Until cancelled, place the databases for which this node's clients wait. Their turn in
         the queue of a large cluster may be minutes away."""
         while True:
             await trio.sleep(_AWAITED_POLL_S)
-            for incarnation, seeking in self._node.state.seeking.items():
-                if seeking.is_unplaced and self._has_enough_nodes():
-                    nursery.start_soon(self._place, incarnation)
+            if self._has_enough_nodes():
+                for incarnation in self._node.state.seeking:
+                    self._begin(nursery, incarnation)
 
-    async def _place(self, incarnation: str) -> None:
+    def _begin(self, nursery: trio.Nursery, incarnation: str) -> None:
         """Have members assigned to a database, unless it has some or is about to."""
         records = self._node.state.records
-        if not _is_unplaced(records.get(incarnation)) or incarnation in self._placing:
-            return
-        record = records[incarnation]
-        self._placing.add(incarnation)
+        if _is_unplaced(records.get(incarnation)) and incarnation not in self._placing:
+            self._placing.add(incarnation)
+            nursery.start_soon(self._place, records[incarnation])
+
+    async def _place(self, record: Record) -> None:
+        records = self._node.state.records
+        incarnation = record.incarnation
         try:
             await reconfiguration.recover(self._node, incarnation, record.generation.start)
         except Rejected as rejected:
@@ -274,9 +287,8 @@ def _is_unplaced(record: Record | None) -> bool:
     return record is not None and not record.members
 
 
-def _unplaced(state: NodeState) -> list[Record]:
-    groups = [group for group in state.catalog.groups() if not group.example.members]
-    return [record for group in groups for record in group.records.values()]
+def _unplaced(state: NodeState) -> list[Group]:
+    return [group for group in state.catalog.groups() if not group.example.members]
 
 
 class Successors(Service):
