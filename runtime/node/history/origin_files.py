@@ -23,6 +23,8 @@ import trio
 from attrs import Factory, define, field, frozen
 
 from protocol.effects import BeginGeneration
+from protocol.limits import SECOND
+from protocol.local import overload
 from protocol.serve import sealed
 from protocol.state.node import NodeState
 from protocol.wire.records import Position, Record
@@ -36,8 +38,9 @@ from runtime.node.rqlited import bootstrap
 from runtime.node.rqlited.sealed_files import Kept, SealedFiles
 
 BUILD_WAIT_S: Final = 5.0
-"""How long a read waits for the build of an origin file. After that it wakes the database, because
-it would otherwise keep one of its worker's few slots for reads of hibernating databases."""
+"""How long a read waits for the build of an origin file, if its node does not lag. After that it
+wakes the database, because it would otherwise keep one of its worker's few slots for reads of
+hibernating databases."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -93,6 +96,11 @@ class OriginFiles:
     def is_missing(self, incarnation: str) -> bool:
         """Return whether the replica needs an origin file to be read, and has none."""
         return self._lacking(incarnation) is not None
+
+    @property
+    def wait_s(self) -> float:
+        """How long a read waits for a build. A wake would only slow down a node that lags."""
+        return overload.stretched(self._state, round(BUILD_WAIT_S * SECOND)) / SECOND
 
     async def provide(self, incarnation: str) -> bool:
         """Build the replica's origin file if it is missing, and again if a new generation

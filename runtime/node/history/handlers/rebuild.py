@@ -49,6 +49,7 @@ from runtime.node.services.service import Service
 _POLL_S: Final = 0.2
 _AWAITED_POLL_S: Final = 0.05
 _QUEUE_POLL_S: Final = 0.01
+_LAGGING_PAUSE_S: Final = 0.5
 _RETRY_S: Final = 1.0
 _RECOVERIES: Final = 8
 _SHOWN: Final = 10
@@ -241,17 +242,16 @@ class Placement(Service):
             queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
             async with trio.open_nursery() as nursery:
                 while queue:
-                    for _ in range(min(self._room(), len(queue))):
-                        self._begin(nursery, queue.pop().incarnation)
-                    await trio.sleep(_QUEUE_POLL_S)
+                    await self._until_room()
+                    self._begin(nursery, queue.pop().incarnation)
 
-    def _room(self) -> int:
-        """Return how many more databases of the queue may be placed now. The databases for which
-        clients of any node wait count against the limit, so a node that lags serves only those,
-        and takes one from the queue whenever there is none."""
+    async def _until_room(self) -> None:
+        """Wait until another database of the queue may be placed. Those for which the clients of
+        any node wait count against the limit, and a node that lags places hardly any others."""
         state = self._node.state
-        limit = 1 if overload.lags(state) else _RECOVERIES
-        return limit - len(self._placing | state.reconfigurations.keys())
+        await trio.sleep(_LAGGING_PAUSE_S if overload.lags(state) else 0)
+        while len(self._placing | state.reconfigurations.keys()) >= _RECOVERIES:  # noqa: ASYNC110
+            await trio.sleep(_QUEUE_POLL_S)
 
     async def _place_awaited(self, nursery: trio.Nursery) -> None:
         """Until cancelled, place the databases for which this node's clients wait. Their turn in

@@ -7,7 +7,7 @@ cost nothing per query, but writes between two checks can exceed them."""
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import filterfalse, islice
 from typing import Final
 
@@ -51,7 +51,7 @@ class SizeMonitor:
         self,
         supervisor: Supervisor,
         directories: Directories,
-        replicas: Mapping[str, Replica],
+        replicas: dict[str, Replica],
         databases: Quota,
         applications: Quota,
         on_full: Callable[[Full], None],
@@ -148,8 +148,10 @@ class SizeMonitor:
         if len(self.sizes) != len(self._replicas):
             for key in self.sizes.keys() - self._replicas.keys():
                 self._forget(key)
-            new = (key for key in self._replicas if key not in self.sizes)
-            changed += islice(filterfalse(self._is_running, new), SLEEPING_BATCH)
+            # New replicas come last, so the search usually ends at once.
+            new = (key for key in reversed(self._replicas) if key not in self.sizes)
+            missing = islice(new, len(self._replicas) - len(self.sizes))
+            changed += islice(filterfalse(self._is_running, missing), SLEEPING_BATCH)
         for key in changed:
             if (replica := self._replicas.get(key)) is None:
                 continue
