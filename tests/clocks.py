@@ -97,8 +97,8 @@ class WallClocks:
         async def shifted(
             arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
         ) -> Any:
-            if node.cable:
-                process = await command(arguments, environment, stderr, inside=node.cable.inside)
+            if node.inside:
+                process = await command(arguments, environment, stderr, inside=node.inside)
             else:
                 process = await fork(arguments, environment, stderr)
             self._starting[node] = process.pid

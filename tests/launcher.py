@@ -20,6 +20,7 @@ import json
 import os
 import random
 import signal
+import sys
 import traceback
 from collections.abc import (
     AsyncGenerator,
@@ -144,6 +145,8 @@ class Node(SpawnedNode):
     """The node's network namespace, if it has one of its own."""
     disk: Disk | None = None
     """The disk of its data directory, if it has one of its own."""
+    client_lease_s: float = 0.0
+    """If this is not 0, the length of its client leases (:mod:`tests.long_leases`)."""
     app: str = APP
     """The application that its methods use by default."""
     peer: str = ""
@@ -190,11 +193,20 @@ class Node(SpawnedNode):
 
     # The node's processes.
 
+    @property
+    def inside(self) -> list[str]:
+        """The command that is put in front of the node's own, if any."""
+        prefix = [*self.cable.inside] if self.cable else []
+        if self.client_lease_s:
+            script = Path(__file__).with_name("long_leases.py")
+            prefix += [sys.executable, "-P", str(script), str(self.client_lease_s)]
+        return prefix
+
     async def start(self, *arguments: str, start: Start | None = None) -> None:
         """Start the node, and return once it serves. Raises ``NodeDidNotStart``."""
         await self.close()
         if start is None:
-            start = partial(command, inside=self.cable.inside) if self.cable else fork
+            start = partial(command, inside=self.inside) if self.inside else fork
         with self.log.open("ab") as log:
             started = await spawn(
                 self.config, *arguments, data=self.data, stderr=log.fileno(), start=start
@@ -420,6 +432,7 @@ def _configure_cluster(
     *,
     hibernation_timeout: str = "60s",
     roomy: bool = False,
+    client_lease_s: float = 0.0,
     each: Sequence[Settings] = (),
     cables: Sequence[network.Cable] = (),
     disks: Sequence[Disk | None] = (),
@@ -442,6 +455,7 @@ def _configure_cluster(
         own = each[number] if each else {}
         node = Node.of(directory / f"node{number}", keys, defaults, addresses, overrides, own)
         node.cable = cables[number] if cables else None
+        node.client_lease_s = client_lease_s
         if disks and (own_disk := disks[number]):
             node.install(own_disk)
         nodes.append(node)

@@ -45,6 +45,7 @@ nav:
       - guide/connecting.md
       - guide/libsql-clients.md
       - guide/django.md
+      - guide/page-cache.md
       - guide/develop.md
       - guide/local-copies.md
       - guide/console.md
@@ -90,6 +91,7 @@ nav:
       - design/history.md
       - design/gateway.md
       - design/local-copies.md
+      - design/page-cache.md
       - design/cluster.md
       - design/membership.md
       - design/backup.md

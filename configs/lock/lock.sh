@@ -9,6 +9,7 @@
 #   mlflow.txt MLflow, which a long test installs when it runs, with the versions of dev.txt
 #   oldest.txt the oldest Django and SQLAlchemy that the client allows (`make test-oldest`)
 #   tpch.txt   TPC-H's generator and queries, which `python -m tests.bench app` installs when it runs
+#   wagtail.txt Wagtail, which that benchmark installs too, with the versions of dev.txt
 set -eu
 
 uv=${1:?usage: lock.sh path-to-uv}
@@ -36,3 +37,4 @@ compile dev.txt pyproject.toml --extra dev --extra mcp --constraints "$here/run.
 sed -nE 's/^(django|sqlalchemy) = \["(.*)"\]$/\2/p' runtime/client/pyproject.toml |
     compile oldest.txt - --resolution lowest-direct --no-deps
 echo mlflow-skinny | compile mlflow.txt - --constraints "$here/dev.txt"
+echo wagtail | compile wagtail.txt - --constraints "$here/dev.txt"

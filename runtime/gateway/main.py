@@ -164,7 +164,15 @@ class Components:
         report = self.metrics.over_share
         self.sandboxes = Sandboxes(config.of_sessions, report, platform.processes)
         key_ttl_s = round(config.idempotency_ttl_s)
-        services = Services(gates, self.sandboxes, storage, queues.others_take_writes, key_ttl_s)
+        services = Services(
+            gates,
+            self.sandboxes,
+            storage,
+            queues.others_take_writes,
+            key_ttl_s,
+            config.client_lease_s,
+            config.sealed_lease_s,
+        )
         self.router = router = Router(
             config, services, queues, self.upstream, routes, self.forwarding, self.siblings, send
         )
@@ -275,7 +283,8 @@ class Worker:
         self._server: Server | None = None
         self._public: ssl.SSLContext | None = None
         self._storage = Storage()
-        self._token_keys: TokenKeys | None = None
+        self._early: list[TokenKeys | Lease] = []
+        """The frames that have arrived before the components were built."""
         self._sets = KnownSets()
         self._submitted: set[asyncio.Task[Submitted]] = set()
         self._log = platform.log("info", 0)
@@ -296,8 +305,8 @@ class Worker:
         self._parts = parts = Components(
             config, self._channel.send, self._log, self._storage, self._sets, self._platform
         )
-        if self._token_keys is not None:
-            parts.callers.rotated(self._token_keys.keys)
+        while self._early:
+            self._apply(parts, self._early.pop(0))
         if config.certificate and self._public is None:
             self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
         self._server = server = Server(self._listeners(parts, config))
@@ -410,10 +419,10 @@ class Worker:
                 self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
             case _ if self._parts is not None:
                 self._apply(self._parts, frame)
-            case TokenKeys():
-                self._token_keys = frame
+            case TokenKeys() | Lease():
+                self._early.append(frame)
             case _:
-                pass  # A Lease frame may arrive before the components are built.
+                pass
 
     def _apply(self, parts: Components, frame: object) -> None:
         # Every frame renews the lease, even an old one that a worker reads after it was suspended.

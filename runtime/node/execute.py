@@ -40,7 +40,7 @@ from runtime.common.machine.reserve import Reservation
 from runtime.node.driver import monotonic
 from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.errors import HistoryError
-from runtime.node.history.origin_files import BUILD_WAIT_S, OriginFiles
+from runtime.node.history.origin_files import OriginFiles
 from runtime.node.history.prebuilds import Prebuilds
 from runtime.node.history.service import Histories
 from runtime.node.network.network import Network
@@ -703,7 +703,7 @@ class Executor:
         """Build the origin file that a worker wants to read, and then have the worker repeat its
         request. The permit itself is not delivered late, because it may have been revoked."""
         is_built = False
-        with trio.move_on_after(BUILD_WAIT_S):
+        with trio.move_on_after(self._origin_files.wait_s):
             is_built = await self._origin_files.provide(action.incarnation)
         denial = frames.SealedReplica(action.app, action.name, retry=is_built)
         self._gateway.send(action.worker, denial)

@@ -32,6 +32,7 @@ from tests.bench.followed import followed
 from tests.bench.large import large
 from tests.bench.lifecycle import lifecycle
 from tests.bench.neighbours import neighbours
+from tests.bench.programs import SQLITE
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
 from tests.bench.systems import POSTGRES, python_of
@@ -184,7 +185,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         parser.error(f"--rf: {WHY_REPLICA_COUNTS}")
     if getattr(given, "plot", None) and given.case != "overload":
         parser.error("--plot: only --case overload measures the goodput at several loads")
-    if given.bench == "app" and len(set(given.against) - {app.SQLITE, POSTGRES}) > 1:
+    if given.bench == "app" and len(set(given.against) - {SQLITE, POSTGRES}) > 1:
         parser.error("--against: name at most one other checkout")
     if given.bench == "large":
         enter_namespaces(parser.error)
@@ -199,7 +200,7 @@ def _add_app(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--against",
         action="append",
-        type=lambda text: text if text == app.SQLITE else _postgres_or_checkout(text),
+        type=lambda text: text if text == SQLITE else _postgres_or_checkout(text),
         default=[],
         metavar="WHAT",
         help="`postgres` (the default), the directory of a checkout whose nodes and client run, or "

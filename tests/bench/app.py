@@ -1,6 +1,8 @@
 """``python -m tests.bench app``: what a program waits for, on three nodes and on other systems.
 
     page          30 point reads
+    cache         that page in the cases of the page cache (:mod:`tests.bench.pages`)
+    wagtail       pages of a real application
     transaction   ten statements, of which four write
     tpch          the 22 queries of TPC-H through the DB-API, with their answers compared
 
@@ -11,36 +13,30 @@ within a run. A figure is the median of its turns."""
 from __future__ import annotations
 
 import itertools
-import json
-import os
 import statistics
-import subprocess
-import sys
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from collections.abc import Sequence
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
 import apsw
 import trio
-from attrs import frozen
 from rich.console import Console
 
-from tests.bench import postgres, systems, tpch
-from tests.bench.figures import BenchFailed, Figure, Objective
+from tests.bench import pages, postgres, systems, tpch
+from tests.bench.figures import Figure, Objective
 from tests.bench.measured import eventually
+from tests.bench.programs import OURS, SQLITE, System, in_turn, start_programs
 from tests.bench.systems import HERE, POSTGRES
 from tests.bench.traffic import GATEWAYS
-from tests.examples.project import TOOLS
 from tests.launcher import Node, cluster
 from torpor import AsyncClient
 
 WORKS: Final = ("page", "transaction")
-CASES: Final = (*WORKS, "tpch")
-CLIENTS: Final = ("dbapi", "django", "sqlalchemy", "libsql")
-OURS: Final = "torpor"
-SQLITE: Final = "sqlite"
+CASES: Final = (*WORKS, "cache", "wagtail", "tpch")
+CLIENTS: Final = ("dbapi", "django", "sqlalchemy", "libsql", "libsql_ws")
+"""The last two are ``@libsql/client`` with the schemes ``http://`` and ``ws://``."""
 AS_FAST_AS_SQLITE: Final = Objective(most=1, of="ratio")
 EQUAL_ANSWERS: Final = Objective(most=0, binding=True)
 _TURN_S: Final = 0.5
@@ -49,9 +45,14 @@ CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT, n INTEGER);
 CREATE TABLE entry (id {} PRIMARY KEY, item INTEGER);
 CREATE INDEX entry_item ON entry (item);
 WITH RECURSIVE numbers (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM numbers WHERE id < 1000)
-INSERT INTO item SELECT id, 'name ' || id, 0 FROM numbers"""
+INSERT INTO item SELECT id, 'name ' || id, 0 FROM numbers;
+CREATE TABLE wide (id INTEGER PRIMARY KEY, filler TEXT);
+INSERT INTO wide SELECT item.id + 1000 * (part.id - 1), '{}' FROM item, item AS part WHERE part.id < 5"""
+_FILLER: Final = "x" * 3000
+"""Each row of the table ``wide`` takes a page, so that 4,000 of them exceed a small cache."""
 _SETTINGS: Final[dict[str, Any]] = {
     "hibernation_timeout": "1h",
+    "database": {"wake_on": "write"},  # Otherwise the hibernating tenant's reads would wake it.
     # These are the defaults, which the launcher shortens.
     "discovery": {"health_check_interval": "10s", "discovery_interval": "30s"},
     # On a slow machine, 0.5.0 needs more than the default of 30 s for one of TPC-H's queries.
@@ -59,94 +60,6 @@ _SETTINGS: Final[dict[str, Any]] = {
 }
 _AT_REST_CORES: Final = 0.25
 _WITHIN: Final = 300.0
-
-
-@frozen
-class System:
-    """A running system. ``name`` appears in the figures, and ``kind`` is ``sqlite``, ``postgres`` or
-    ``torpor``. ``places`` is explained in :class:`tests.bench.program.Target`. The programs import
-    the client from ``checkout``."""
-
-    name: str
-    kind: str
-    places: Sequence[str]
-    nodes: Sequence[Node] = ()
-    checkout: Path = HERE
-
-    @classmethod
-    def of_nodes(cls, name: str, nodes: Sequence[Node], checkout: Path) -> System:
-        places = [node.gateway.removeprefix("http://") for node in nodes]
-        return cls(name, OURS, places, nodes, checkout)
-
-
-@frozen
-class _Program:
-    """A running :mod:`tests.bench.program`."""
-
-    name: str
-    process: trio.Process
-
-    async def request(self, **members: object) -> dict[str, Any]:
-        """Send a request, and return the answer. Raises :class:`BenchFailed`."""
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
-        with suppress(trio.BrokenResourceError):
-            await self.process.stdin.send_all(json.dumps(members).encode() + b"\n")
-        line = bytearray()
-        while not line.endswith(b"\n"):
-            received = await self.process.stdout.receive_some()
-            if not received:
-                raise BenchFailed(f"{self.name} has ended with the error above")
-            line += received
-        return json.loads(line)
-
-
-@asynccontextmanager
-async def _program(system: System, client: str, database: str) -> AsyncGenerator[_Program]:
-    given = {"client": client, "system": system.kind, "places": system.places, "app": "", "key": ""}
-    if system.nodes:
-        given |= {"app": system.nodes[0].app, "key": system.nodes[0].key}
-    script = Path(__file__).with_name("program.py")
-    command = [sys.executable, "-P", script]
-    directory = None
-    if client == "libsql":
-        if not (TOOLS / "node_modules").exists():
-            raise BenchFailed("@libsql/client is not installed: run `make test-tools`")
-        # Unlike a file, this text finds the packages in the working directory.
-        text = script.with_suffix(".mjs").read_text()
-        command = [TOOLS / "bin/node", "--input-type=module", "--eval", text]
-        directory = TOOLS
-    process = await trio.lowlevel.open_process(
-        [*command, json.dumps(given | {"database": database})],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        cwd=directory,
-        env=os.environ | systems.imports_from(system.checkout),
-    )
-    try:
-        yield _Program(f"{client} on {system.name}", process)
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            await process.wait()
-            assert process.stdio is not None
-            await process.stdio.aclose()
-
-
-async def _programs(
-    stack: AsyncExitStack, compared: Sequence[System], client: str, database: str
-) -> dict[str, _Program]:
-    """Start a program for each system that this client can use, and return them by system."""
-    return {
-        system.name: await stack.enter_async_context(_program(system, client, database))
-        for system in compared
-        if (system.kind, client) != (POSTGRES, "libsql")
-    }
-
-
-def _in_turn(programs: dict[str, _Program], turn: int) -> list[tuple[str, _Program]]:
-    """Every other turn has the reverse order, so that no system always runs after the same one."""
-    return list(programs.items())[:: -1 if turn % 2 else 1]
 
 
 def _beside_others(name: str, unit: str, values: dict[str, float]) -> list[Figure]:
@@ -161,15 +74,15 @@ def _beside_others(name: str, unit: str, values: dict[str, float]) -> list[Figur
 # Pages and transactions.
 
 
-async def _create_shop(system: System) -> None:
+async def create_shop(system: System, database: str = "shop") -> None:
     if system.kind == SQLITE:
         db: Any = apsw.Connection(f"{system.places[0]}/shop.db")
         with closing(db):
-            db.execute(_SCHEMA.format("INTEGER"))
+            db.execute(_SCHEMA.format("INTEGER", _FILLER))
     elif system.kind == POSTGRES:
-        await postgres.execute(system.places[0], _SCHEMA.format("SERIAL"))
+        await postgres.execute(system.places[0], _SCHEMA.format("SERIAL", _FILLER))
     else:
-        await system.nodes[0].execute("shop", _SCHEMA.format("INTEGER"))
+        await system.nodes[0].execute(database, _SCHEMA.format("INTEGER", _FILLER))
 
 
 async def small_works(
@@ -180,21 +93,19 @@ async def small_works(
     seconds: float,
 ) -> list[Figure]:
     """Measure some of :data:`WORKS` through some of :data:`CLIENTS`, in so many turns of
-    ``seconds``. Each has figures for its time, and for the program's own CPU time. Raises
-    :class:`BenchFailed`."""
-    for system in compared:
-        await _create_shop(system)
+    ``seconds``. Each has figures for its time, and for the program's own CPU time. Each
+    system needs :func:`create_shop` first. Raises :class:`BenchFailed`."""
     figures: list[Figure] = []
     for client in clients:
         async with AsyncExitStack() as stack:
-            programs = await _programs(stack, compared, client, "shop")
+            programs = await start_programs(stack, compared, client, "shop")
             for work in works:
                 # No turn begins until all programs have loaded their code.
                 for program in programs.values():
                     await program.request(work=work, seconds=0)
                 answers = defaultdict[str, list[dict[str, float]]](list)
                 for turn in range(turns):
-                    for name, program in _in_turn(programs, turn):
+                    for name, program in in_turn(programs, turn):
                         answers[name].append(await program.request(work=work, seconds=seconds))
                 for suffix, member in (("", "ms"), ("_cpu", "cpu_ms")):
                     medians = {
@@ -245,12 +156,12 @@ async def _reports(compared: Sequence[System], queries: dict[str, str], turns: i
     seconds = defaultdict[tuple[str, str], list[float]](list)
     different = set[str]()
     async with AsyncExitStack() as stack:
-        programs = await _programs(stack, compared, "dbapi", "tpch")
+        programs = await start_programs(stack, compared, "dbapi", "tpch")
         for program in programs.values():
             await program.request(sql="SELECT count(*) FROM region")
         for turn, (query, sql) in itertools.product(range(turns), queries.items()):
             rows: dict[str, Any] = {}
-            for name, program in _in_turn(programs, turn):
+            for name, program in in_turn(programs, turn):
                 answer = await program.request(sql=sql)
                 seconds[name, query].append(answer["ms"] / 1e3)
                 rows[name] = answer["rows"]
@@ -318,9 +229,21 @@ async def app(
                 cluster(directory / name, GATEWAYS, replayed=False, start=start, **_SETTINGS)
             )
             compared.append(System.of_nodes(name, nodes, checkout))
+        for system in compared:
+            await create_shop(system)
         if works := [work for work in WORKS if work in cases]:
             status.update(f"{' and '.join(works)} through {', '.join(clients)}")
             figures += await small_works(compared, works, clients, turns, _TURN_S)
+        by_place = pages.variants(stack, compared)
+        if "cache" in cases:
+            status.update("the cases of the page cache")
+            (ours,) = (system for system in compared if system.name == OURS)
+            await create_shop(ours, pages.SLEEPER)
+            cached = [client for client in clients if client in pages.CLIENTS]
+            figures += await pages.cache(by_place, cached, turns, _TURN_S / 2)
+        if "wagtail" in cases:
+            status.update("Wagtail's pages")
+            figures += await pages.wagtail(directory, by_place, turns)
         if "tpch" in cases:
             status.update("TPC-H is loaded")
             data = await _load_tpch(directory, compared, scale)

@@ -1,11 +1,12 @@
 """The Python program that ``python -m tests.bench app`` measures. ``program.mjs`` is its twin.
 
 Its argument is a JSON object with the ``client`` that it uses, the ``system`` (``sqlite``,
-``postgres`` or ``torpor``), the ``places`` of that system, and ``app``, ``key`` and ``database``.
-Each line of its input is a JSON request, and it answers each with a line:
+``postgres`` or ``torpor``), the ``places`` of that system, and ``app``, ``key``, ``database`` and
+``options``. Each line of its input is a JSON request, and it answers each with a line:
 
-- ``{"work": "page" | "transaction", "seconds": …}`` repeats that work for so long. The answer has
-  the mean ``ms`` and ``cpu_ms`` of one repetition.
+- ``{"work": …, "seconds": …}`` repeats one of :data:`WORKS` for so long. The answer has the mean
+  ``ms``, ``cpu_ms`` and ``requests`` of one repetition.
+- ``{"reads": true}`` has a thread read without a pause, until ``{"reads": false}``.
 - ``{"sql": …}`` runs one query through the DB-API. The answer also has its ``rows``.
 
 The program has a connection for each place, and uses them equally. Otherwise a result would depend
@@ -16,20 +17,38 @@ It imports nothing of the tests, because ``torpor`` may come from another checko
 from __future__ import annotations
 
 import json
+import random
 import sys
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 READS: Final = 30
 """The number of point reads in a page."""
 INSERTS: Final = 3
 """A transaction has ten statements: BEGIN, a read, an update, this many pairs of a read and an
 insert, and COMMIT."""
+REST_S: Final = 0.006
+SLEEPER_REST_S: Final = 0.021
+"""The pauses before a page of an awake and of a hibernating tenant. Each is longer than what is left
+of that tenant's lease."""
+WORKS: Final = {
+    "page": "page",
+    "page_with_writes": "page",
+    "cold_page": "page",
+    "sleeping_page": "page",
+    "missing_page": "missing_page",
+    "transaction": "transaction",
+    "write": "write",
+}
+"""The method that is timed for each work. :class:`_Runner` prepares it."""
+_WIDE_ROWS: Final = 4000
 
 
 @frozen
@@ -42,6 +61,7 @@ class Target:
     app: str
     key: str
     database: str
+    options: str = ""
 
     def address(self, place: str, *, with_key: bool = True) -> str:
         """Return a path or a URL. A URL of Torpor names all gateways, and ``place`` first."""
@@ -50,8 +70,9 @@ class Target:
         if self.system == "postgres":
             return f"postgresql://bench@{place}/postgres"
         password = f":{self.key}@" if with_key else ""
-        peers = "&".join(f"peer={other}" for other in self.places if other != place)
-        return f"torpor://{password}{place}/{self.app}/{self.database}?{peers}"
+        options = [f"peer={other}" for other in self.places if other != place]
+        query = "&".join(filter(None, [*options, self.options]))
+        return f"torpor://{password}{place}/{self.app}/{self.database}?{query}"
 
 
 class Dbapi:
@@ -74,6 +95,14 @@ class Dbapi:
     def page(self) -> None:
         for number in range(1, READS + 1):
             self._read(number)
+
+    def missing_page(self) -> None:
+        for number in random.sample(range(1, _WIDE_ROWS + 1), READS):
+            select = f"SELECT length(filler) FROM wide WHERE id = {self._mark}"
+            assert self.db.execute(select, [number]).fetchall()
+
+    def write(self) -> None:
+        self.db.execute("UPDATE item SET n = n + 1 WHERE id = 2")
 
     def transaction(self) -> None:
         self.db.execute("BEGIN")
@@ -101,7 +130,7 @@ class Django:
 
     @classmethod
     def _set_up(cls, target: Target) -> None:
-        databases = {place: cls._settings(target, place) for place in target.places}
+        databases = {place: cls.settings_of(target, place) for place in target.places}
         import_module("django.conf").settings.configure(DATABASES={"default": {}, **databases})
         import_module("django").setup()
         models: Any = import_module("django.db.models")
@@ -125,7 +154,7 @@ class Django:
         cls._entry = Entry
 
     @staticmethod
-    def _settings(target: Target, place: str) -> dict[str, str]:
+    def settings_of(target: Target, place: str) -> dict[str, str]:
         if target.system == "sqlite":
             return {"ENGINE": "django.db.backends.sqlite3", "NAME": target.address(place)}
         if target.system == "postgres":
@@ -186,40 +215,108 @@ class Sqlalchemy:
                 session.add(self._entry(item=session.get_one(self._item, number).id))
 
 
-def _repeat(works: list[Callable[[], object]], seconds: float) -> dict[str, Any]:
-    """Run all works in turn, at least once, and return the mean times of one."""
-    count = 0
-    began = time.perf_counter()
-    cpu_before = time.process_time()
-    while count == 0 or time.perf_counter() < began + seconds:
-        for work in works:
-            work()
-        count += len(works)
-    return {
-        "ms": 1e3 * (time.perf_counter() - began) / count,
-        "cpu_ms": 1e3 * (time.process_time() - cpu_before) / count,
-    }
+def count_requests(target: Target) -> list[None]:
+    """Return a list that gets an item for each request of Torpor's client."""
+    requests: list[None] = []
+    if target.system == "torpor":
+        client = import_module("torpor.blocking").Client
+        request = client.request
+
+        def counted(*arguments: Any, **options: Any) -> Any:
+            requests.append(None)
+            return request(*arguments, **options)
+
+        client.request = counted
+    return requests
 
 
-def _answer(connections: list[Any], request: dict[str, Any]) -> dict[str, Any]:
-    if "sql" in request:
-        rows: list[Any] = []
-        db = connections[0].db
-        return _repeat([lambda: rows.extend(db.execute(request["sql"]))], 0) | {"rows": rows}
-    works = [getattr(connection, request["work"]) for connection in connections]
-    # The first round does not count, because the system was idle during the turns of the others.
-    _repeat(works, 0)
-    return _repeat(works, request["seconds"])
+class _Runner:
+    """Answers the requests."""
+
+    def __init__(self, target: Target, connections: list[Any]) -> None:
+        self._connections = connections
+        self._requests = count_requests(target)
+        self._repetitions = 0
+        self._reader: threading.Thread | None = None
+        # The cache is switched off for the writes of a page, as if another process made them.
+        cache = _page_cache(target)
+        self._cache: Any = cache and cache._process
+        options = "cache=off" if cache else ""
+        self._writer = Dbapi(evolve(target, options=options), target.places[0])
+
+    def answer(self, request: dict[str, Any]) -> dict[str, Any]:
+        if "reads" in request:
+            self._set_reading(request["reads"])
+            return {}
+        if "sql" in request:
+            rows: list[Any] = []
+            db = self._connections[0].db
+            query = [lambda: rows.extend(db.execute(request["sql"]))]
+            return self._repeat("sql", query, 0) | {"rows": rows}
+        work = request["work"]
+        methods = [getattr(connection, WORKS[work]) for connection in self._connections]
+        # The first round does not count, because the system was idle during the turns of the others.
+        self._repeat(work, methods, 0)
+        return self._repeat(work, methods, request["seconds"])
+
+    def _prepare(self, work: str) -> None:
+        self._repetitions += 1
+        if work == "page_with_writes" and self._repetitions % 10 == 0:
+            self._writer.write()
+        if work == "cold_page" and self._cache:
+            self._cache.clear()
+        if work == "missing_page" and self._cache:
+            self._cache.max_size = 1 << 20
+        if work not in ("transaction", "sql"):
+            time.sleep(SLEEPER_REST_S if work == "sleeping_page" else REST_S)
+
+    def _repeat(
+        self, work: str, methods: Sequence[Callable[[], object]], seconds: float
+    ) -> dict[str, Any]:
+        """Run all methods in turn, at least once, and return the means of one."""
+        count = 0
+        totals = {"ms": 0.0, "cpu_ms": 0.0, "requests": 0.0}
+        end = time.perf_counter() + seconds
+        while count == 0 or time.perf_counter() < end:
+            for method in methods:
+                self._prepare(work)
+                self._requests.clear()
+                cpu_before = time.process_time()
+                began = time.perf_counter()
+                method()
+                totals["ms"] += 1e3 * (time.perf_counter() - began)
+                totals["cpu_ms"] += 1e3 * (time.process_time() - cpu_before)
+                totals["requests"] += len(self._requests)
+            count += len(methods)
+        return {name: total / count for name, total in totals.items()}
+
+    def _set_reading(self, is_reading: bool) -> None:
+        def read() -> None:
+            while self._reader is not None:
+                self._connections[0].page()
+
+        reader = self._reader
+        self._reader = threading.Thread(target=read) if is_reading else None
+        if self._reader is not None:
+            self._reader.start()
+        elif reader is not None:
+            reader.join()
+
+
+def _page_cache(target: Target) -> Any:
+    """Return the module of the page cache, or None for another system or an earlier release."""
+    has_cache = target.system == "torpor" and find_spec("torpor.page_cache")
+    return import_module("torpor.page_cache") if has_cache else None
 
 
 def main() -> None:
     given = json.loads(sys.argv[1])
     client = {"dbapi": Dbapi, "django": Django, "sqlalchemy": Sqlalchemy}[given.pop("client")]
     target = Target(**given)
-    connections = [client(target, place) for place in target.places]
+    runner = _Runner(target, [client(target, place) for place in target.places])
     for line in sys.stdin:
         # PostgreSQL returns some sums as decimals.
-        print(json.dumps(_answer(connections, json.loads(line)), default=float), flush=True)
+        print(json.dumps(runner.answer(json.loads(line)), default=float), flush=True)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench.app import CLIENTS, OURS, SQLITE, System, small_works
+from tests.bench.app import CLIENTS, create_shop, small_works
+from tests.bench.programs import OURS, SQLITE, System
 from tests.bench.systems import HERE
 from tests.bench.tpch import same_rows
 from tests.launcher import Node
@@ -18,6 +19,8 @@ async def test_each_client_commits_its_transactions_and_has_figures_beside_sqlit
     three: list[Node], tmp_path: Path
 ) -> None:
     compared = [System(SQLITE, SQLITE, [str(tmp_path)]), System.of_nodes(OURS, three, HERE)]
+    for system in compared:
+        await create_shop(system)
     figures = await small_works(compared, ["transaction"], CLIENTS, turns=1, seconds=0)
     assert [figure.name for figure in figures] == [
         f"{client}_transaction{kind}_beside_sqlite" for client in CLIENTS for kind in ("", "_cpu")

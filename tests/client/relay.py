@@ -17,9 +17,10 @@ _DROP_ALL = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))  # BPF'
 
 
 class Relay:
-    """Forwards connections to a local port."""
+    """Forwards connections to a local port, and delays each direction by ``delay`` seconds."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, delay: float = 0.0) -> None:
+        self._delay = delay
         self.stall = 0.0
         """Seconds for which it reads nothing from a client that has sent :data:`STALL_BYTES`."""
         self.dies_in_request = False
@@ -79,4 +80,5 @@ class Relay:
                         return
                     time.sleep(self.stall)
                 copied += len(data)
+                time.sleep(self._delay)
                 target.sendall(data)

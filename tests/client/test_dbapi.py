@@ -61,7 +61,7 @@ class Connections(ExitStack):
     def __call__(self, options: str = "", **more: Any) -> Connection:
         return self.enter_context(closing(dbapi.connect(self.address + options, **more)))
 
-    def counter(self) -> tuple[Connection, Network, Connection]:
+    def counter(self, options: str = "") -> tuple[Connection, Network, Connection]:
         """A connection with its network, and another one in autocommit."""
         other = self(autocommit=True)
         other.executescript("DROP TABLE IF EXISTS t; CREATE TABLE t (n); INSERT INTO t VALUES (0)")
@@ -71,7 +71,7 @@ class Connections(ExitStack):
             made.append(Network(*args, **named))
             return made[0]
 
-        return self(autocommit=False, client_factory=network), made[0], other
+        return self(options, autocommit=False, client_factory=network), made[0], other
 
 
 def failing_parameters() -> Iterator[tuple[int]]:
@@ -266,7 +266,8 @@ def _a_lost_transaction_fails_until_its_rollback(connect: Connections) -> None:
 
 
 def _a_reader_outlives_its_session(connect: Connections) -> None:
-    it, network, other = connect.counter()
+    # With a page cache, the transaction would keep the snapshot that the server has lost.
+    it, network, other = connect.counter("?cache=off")
     it.execute("PRAGMA foreign_keys = OFF")
     it.execute(READ)
     assert next(it.execute(COUNT, [20_000])) == (1,)

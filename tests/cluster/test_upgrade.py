@@ -13,6 +13,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -33,7 +34,7 @@ from tests.launcher import APP, POLL_INTERVAL, Node, cluster, event, joining
 from tests.node.command import node as run_node
 from tests.ports import free_port
 from tests.waits import until_asleep, until_leader
-from torpor import AsyncClient
+from torpor import AsyncClient, dbapi, page_cache
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
@@ -200,6 +201,20 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
                     await sleeper.execute("INSERT INTO t VALUES (?)", [row], idempotency_key=True)
                     sleeper_rows.append(row)
 
+        async def cache_hits() -> int:
+            """Read the hibernating database through each node, with the client's page cache. Its
+            clock stands still, so that it would use any lease that it gets."""
+            hits = dbapi.cache_info().hits
+            await until_asleep(nodes, "sleeper", sealed=True)
+            for url in load.urls:
+                page_cache._process.entries.clear()
+                db = dbapi.connect(app=APP, database="sleeper", key=load.key, peers=[url])
+                with patch.object(page_cache, "now", lambda: 1.0):
+                    for _ in range(4):
+                        cursor = await trio.to_thread.run_sync(db.execute, "SELECT n FROM t")
+                        assert [row[0] for row in cursor] == sleeper_rows
+            return dbapi.cache_info().hits - hits
+
         async def kill_the_leader() -> None:
             leader = await until_leader(nodes)
             await leader.killed()
@@ -213,6 +228,7 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
                 await install(number, __version__)
                 await wake_through_each_node()
                 await kill_the_leader()
+            assert await cache_hits() == 0, "the previous release would not wait for a lease"
             code, text = await torpor(nodes[0], "upgrade", "finalize")
             assert code == 1
             assert f"on these nodes first: node2 ({PREVIOUS})" in text
@@ -230,6 +246,7 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
             assert code == 0, text
             assert f"the cluster now uses protocol version {NEWEST}" in text
             await wake_through_each_node()
+            assert await cache_hits() > 0
             await kill_the_leader()
         await load.check()
 

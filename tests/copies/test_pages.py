@@ -140,7 +140,7 @@ def test_unused_space_of_a_page_is_not_sent_whatever_sqlite_has_left_there(tmp_p
         sandbox.write(request(*SCHEMA, f"INSERT INTO t VALUES {values}"))
         sandbox.write(request("DELETE FROM t WHERE id % 9 = 0"))
         check(Copy().sync(sandbox), sandbox)
-        without = patch.object(copies, "_scrubbed", lambda _, page: page)
+        without = patch.object(copies, "scrubbed", lambda _, page: page)
         with without, pytest.raises(AssertionError, match="deleted value"):
             check(Copy().sync(sandbox), sandbox)
 

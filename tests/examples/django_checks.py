@@ -1,6 +1,8 @@
 """Runs inside the example project, by ``manage.py shell``. The tenants t-a and t-b exist."""
 
 import asyncio
+import math
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
@@ -12,14 +14,14 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.contenttypes.models import ContentType
 from django.core.management import CommandError, call_command
-from django.db import IntegrityError, OperationalError, connection, transaction
+from django.db import IntegrityError, OperationalError, connection, connections, transaction
 from django.db.models.signals import pre_migrate
-from django.http import StreamingHttpResponse
+from django.http import HttpResponse, StreamingHttpResponse
 from django.test import AsyncRequestFactory, RequestFactory, SimpleTestCase
 from django.test.utils import CaptureQueriesContext
 from notes.models import Note
 
-from torpor import Admin
+from torpor import Admin, Client, cached_file, dbapi, page_cache
 from torpor.calls import Call
 from torpor.django import current_tenant, drop_tenant, list_tenants, tenant
 from torpor.django.middleware import TenantMiddleware
@@ -144,6 +146,29 @@ def check():
     with pytest.raises(CommandError, match="1 of 1 tenants"):
         call_command("migrate_tenants", "notes", "zero", stderr=(output := StringIO()))
     assert "another process has run notes." in output.getvalue()
+
+
+def check_requests_of_a_page():
+    """The middleware's read of the tenant gets the lease, under which the page's reads are hits."""
+    middleware = TenantMiddleware(lambda _request: HttpResponse(len(read_notes())))
+    request = RequestFactory().get("/", headers={"Host": "a.localhost"})
+    counts = []
+    with patch.object(cached_file, "READ_S", math.inf):
+        for page in range(1, 9):
+            with (
+                patch.object(page_cache, "now", lambda page=page: page),
+                patch.object(Client, "request", autospec=True, side_effect=Client.request) as sent,
+            ):
+                assert middleware(request).status_code == 200
+            counts.append(sent.call_count)
+            time.sleep(0.1)  # The tenant's writer may have to take over before it grants a lease.
+    assert counts[-1] == 1, counts
+    # A view without a query does not need its tenant to be readable.
+    with patch.object(type(connections["default"]), "read_tenant", side_effect=dbapi.Error("busy")):
+        static = TenantMiddleware(lambda _request: HttpResponse())
+        assert static(request).status_code == 200
+        unknown = RequestFactory().get("/", headers={"Host": "nobody.localhost"})
+        assert static(unknown).status_code == 404
 
 
 def execute(sql):

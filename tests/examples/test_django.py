@@ -102,6 +102,8 @@ def test_example_signs_up_serves_migrates_and_deletes_tenants(
 def test_tenants_stay_apart_in_threads_tasks_streams_and_caches(here: Project) -> None:
     here.follow(SETS_UP)
     here.run(SIGNS_UP)
+    check = "import django_checks; django_checks.check_requests_of_a_page()"
+    here.run(f"cd saas && python manage.py shell -c '{check}'")
     here.run("cd saas && python manage.py shell -c 'import django_checks; django_checks.check()'")
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from signal import Signals
@@ -27,6 +28,7 @@ from attrs import define, evolve, field, frozen
 
 from protocol import limits
 from protocol.wire.records import ApiKey
+from protocol.wire.versions import NEWEST
 from protocol.workers import (
     DatabaseRequest,
     Described,
@@ -49,6 +51,7 @@ from runtime.common.channel.frames import (
     Audited,
     FromWorker,
     Gate,
+    Lease,
     ListNames,
     Names,
     Operate,
@@ -436,6 +439,7 @@ async def gateway(
     certificate: Certificate | None = None,
     public: PublicTls | None = None,
     within: float = 100,
+    protocol: int = NEWEST,
     **config: Any,
 ) -> AsyncIterator[World]:
     """A running gateway; ``config``: fields of WorkerConfig. With a ``certificate`` it takes
@@ -463,6 +467,7 @@ async def gateway(
         internal=listener,
         tls=public,
     )
+    host.lease = partial(Lease, protocol=protocol)
     internal = reached_at(listener, "") if listener is not None else ""
     with scratch:
         async with trio.open_nursery() as nursery:

@@ -98,6 +98,8 @@ class Machines:
     journal: Journal
     settings: Settings
     delay: float
+    client_lease_s: float = 0.0
+    """See :attr:`Node.client_lease_s`."""
     by_number: dict[int, Machine] = field(init=False, factory=dict[int, Machine])
     _hardware: ExitStack = field(init=False, factory=ExitStack)
     _clocks: WallClocks = field(init=False)
@@ -116,7 +118,7 @@ class Machines:
             cables, disks = zip(*map(self.install, range(1, size + 1)), strict=True)
             # A recording cannot be replayed if its disk was full, or lost power.
             options: dict[str, Any] = {"replayed": False, "cables": cables, "disks": disks}
-            options.update(self.settings)
+            options.update(self.settings, client_lease_s=self.client_lease_s)
             formed = cluster(self.directory, size, **options)
             async with formed as nodes, trio.open_nursery() as self._services:
                 for node in nodes:
@@ -143,6 +145,7 @@ class Machines:
         own = self.settings, network.settings(cable.host), joining(*serving), keys
         node = Node.of(self._directory_of(number), {}, *own)
         node.cable = cable
+        node.client_lease_s = self.client_lease_s
         node.install(own_disk)
         self._add(node)
 

@@ -138,6 +138,9 @@ class Cluster:
         self.armed: dict[tuple[str, Machine | None], int] = {}
         """For each fault that waits, how many occasions it still lets pass."""
         self.counts = Counter[str]()
+        self.client_lease_s = 0.0
+        """If this is not 0, the length of a writer's client leases."""
+        self.gateways_are_linked = True
         self.isolated: Machine | None = None
         """The machine that a partition separates from the others. Clients still reach it."""
         self._endpoints: list[Endpoint] = []
@@ -192,6 +195,17 @@ class Cluster:
             endpoint.transmit()
         for group in self.groups.values():
             group.notify()
+
+    @contextmanager
+    def without_links_between_gateways(self) -> Generator[None]:
+        """Break and refuse the connections between gateways within this context. A follower then
+        stands in for the leader's gateway."""
+        self.gateways_are_linked = False
+        for endpoint in self._endpoints:
+            if endpoint.certificate:
+                endpoint.close()
+        yield
+        self.gateways_are_linked = True
 
     def strikes(self, fault: str, machine: Machine | None = None) -> bool:
         """Return whether an armed fault happens at this occasion."""
@@ -371,6 +385,8 @@ class Machine:
     def _gateway(self, *, config: Any, **options: Any) -> GatewayHost:
         # A jump of the clocks would end any lease, and `_Leased` renews none.
         config = attrs.evolve(config, lease_s=math.inf)
+        if seconds := self.cluster.client_lease_s:
+            config = attrs.evolve(config, client_lease_s=seconds, sealed_lease_s=3 * seconds)
         return GatewayHost(config=config, start_worker=self._start_worker, **options)
 
     async def _start_worker(self, number: int, sockets: dict[str, Any], _: None) -> WorkerProcess:
@@ -434,7 +450,8 @@ class Machine:
                     ours, theirs = cluster.connection(self, other)
                     process.accept_batches(theirs, relayed=not local)
                     return ours
-            if other.host == host and port in other.listeners:
+            is_refused = port == _MEMBER_PORT and not cluster.gateways_are_linked
+            if other.host == host and port in other.listeners and not is_refused:
                 ours, theirs = cluster.connection(self, other, cluster.chance.random() / 1000)
                 if port == _MEMBER_PORT:
                     ours.certificate, theirs.certificate = self.certificate, other.certificate
@@ -445,9 +462,10 @@ class Machine:
     # Clients.
 
     async def request(
-        self, method: str, path: str, fields: dict[str, Any], key: str = ""
+        self, method: str, path: str, fields: dict[str, Any], key: str = "", cache: object = None
     ) -> Response:
-        """Send an HTTP request to this machine's gateway. ``key`` is an idempotency key."""
+        """Send an HTTP request to this machine's gateway. ``key`` is an idempotency key, and
+        ``cache`` the request of a page cache."""
         try:
             connection = self._connect(self.host, _CLIENT_PORT)
         except ConnectionRefusedError:
@@ -457,6 +475,7 @@ class Machine:
         bearer = self.parts.gateway.local_access()["key"] if "admin/node" in path else _KEY
         headers = f"Host: {self.host}\r\nAuthorization: Bearer {bearer}\r\n"
         headers += f"Idempotency-Key: {key}\r\n" if key else ""
+        headers += f"X-Torpor-Cache: {json.dumps(cache)}\r\n" if cache else ""
         headers += f"Content-Length: {len(body)}\r\n"
         connection.write(f"{method} /v1/{path}{query} HTTP/1.1\r\n{headers}\r\n{body}".encode())
         try:

@@ -8,6 +8,7 @@ whichever of its steps are removed, and can be shrunk.
 from __future__ import annotations
 
 import itertools
+import json
 import shutil
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
@@ -18,6 +19,7 @@ import trio
 from attrs import frozen
 
 from specs.examples.memory_copy import MemoryCopy
+from tests.caching import Program
 from tests.simulation import checks
 from tests.simulation.bucket import Fault
 from tests.simulation.checks import DAY, KEEP, MARGIN
@@ -32,6 +34,8 @@ from tests.simulation.tenant import (
     migration,
     rows_from,
 )
+from torpor.calls import Call
+from torpor.errors import Problem, TorporError, error_of
 
 Write = Literal["insert", "transfer", "delete", "session", "rollback", "error"]
 Victim = Literal["node", "rqlited", "worker", "all nodes"]
@@ -68,6 +72,9 @@ class Options:
     evicts: bool = False
     short_logs: bool = False
     migrates: bool = False
+    client_lease_s: float = 0.0
+    """If this is not 0, client leases are this long, and each tenant is also read through a page
+    cache."""
 
     @property
     def settings(self) -> list[str]:
@@ -87,6 +94,9 @@ class Life:
         self.dropped: list[Tenant] = []
         self.created = 0
         self._copies = defaultdict[str, MemoryCopy](MemoryCopy)
+        self.gateway = 0
+        """The number of the machine to which :meth:`send_call` sends first."""
+        self._programs: dict[str, Program] = {}
         self._migrations = 1
         self._marks = itertools.count(1001)
         self._crash: Callable[[], Awaitable[None]] | None = None
@@ -133,6 +143,16 @@ class Life:
                 self.cluster.trace("response", machine, route, fields, response)
         checks.no_errors(self.cluster)
         return response
+
+    async def send_call(self, call: Call[Any]) -> Any:
+        """Send a call of the real client, once. Raises TorporError."""
+        machines = [self._machine(self.gateway + offset) for offset in range(3)]
+        machine = next((machine for machine in machines if machine.listeners), machines[0])
+        path = call.path.removeprefix("/v1/")
+        response = await machine.request("POST", path, json.loads(call.body), cache=call.cache)
+        if response.problem:
+            raise error_of(Problem(response.problem, str(response.body.get("detail"))))
+        return call.read(json.dumps(response.body).encode())
 
     async def _insist(
         self, node: int, route: str, key: str = "", also: tuple[str, ...] = (), **fields: Any
@@ -187,6 +207,8 @@ class Life:
         if was_behind:  # Only a wake stores the migrations, and so gives this state a position.
             stored = await self._read(tenant, node, wake=True)
             checks.same_rows(stored, tenant.now.rows, tenant.name)
+        if self.options.client_lease_s:
+            await self._observe_cached(tenant, node)
         if tenant.now.until < self.cluster.now() and tenant.now.seen is not None:
             tenant.run("")
         if (state := tenant.now).seen is None:
@@ -197,6 +219,22 @@ class Life:
             await trio.sleep(blur)
             state.seen, state.until = self.cluster.now(), float("inf")
             await trio.sleep(blur)
+
+    async def _observe_cached(self, tenant: Tenant, node: int) -> None:
+        """Read a tenant through the page cache that belongs to its name. That leaves a lease
+        running, during which the next step may change the tenant."""
+        program = self._programs.setdefault(tenant.name, Program(tenant.name, self.send_call))
+        self.gateway = node
+        for _ in range(3):
+            requests = program.requests
+            try:
+                rows = rows_from(await program.read(EVERYTHING))
+            except TorporError as error:
+                if error.type not in _PASSING:
+                    raise
+                return
+            checks.same_rows(rows, tenant.now.rows, f"the page cache of {tenant.name}")
+            self.cluster.counts["cached read"] += program.requests == requests
 
     def _free_name(self) -> str | None:
         """Return a name for a new database. Those of dropped ones are used again."""

@@ -122,7 +122,14 @@ class TenantLife(RuleBasedStateMachine):
         self._last: Step | None = None
 
     @initialize(
-        options=st.builds(Options, st.integers(0, 2**32), _MOSTLY, _MOSTLY, *2 * [st.booleans()]),
+        options=st.builds(
+            Options,
+            st.integers(0, 2**32),
+            _MOSTLY,
+            _MOSTLY,
+            *2 * [st.booleans()],
+            st.sampled_from([0.0, 0.0, 0.5]),
+        ),
         last=_LAST,
     )
     def begin(self, options: Options, last: Step) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import hashlib
 import json
+import math
 import queue
 import shutil
 import sys
@@ -29,6 +30,7 @@ from tests.simulation import host
 from tests.simulation.checks import DAY
 from tests.simulation.cluster import MACHINE, Cluster
 from tests.simulation.life import Life, Options
+from torpor import cached_file, page_cache
 
 Step = tuple[str, dict[str, Any]]
 _MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
@@ -111,6 +113,8 @@ class Story:
             with (
                 host.hidden(self.options.seed),
                 patch.object(clock, "monotonic", self._clock.current_time),
+                patch.object(page_cache, "now", self._clock.current_time),
+                patch.object(cached_file, "READ_S", math.inf),
             ):
                 trio.run(self._live, clock=self._clock)
         except BaseException as error:  # noqa: BLE001 (play raises it)
@@ -128,6 +132,7 @@ class Story:
             cluster = Cluster(
                 directory, options.seed, options.settings, long_log, tasks, self._trace
             )
+            cluster.client_lease_s = options.client_lease_s
             self.counts, self._errors = cluster.counts, cluster.errors
             life = Life(cluster, options)
             # Waiting here blocks trio, so virtual time stands still between two steps.

@@ -3,7 +3,8 @@
 It has the form ``torpor://:KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
 ``peer=HOST:PORT`` (another gateway, any number of them), ``tls=true``, ``autocommit=true``,
 ``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
-``foreign_keys=false``, ``ca=FILE`` (TLS, with this CA as the only trusted one).
+``foreign_keys=false``, ``ca=FILE`` (TLS, with this CA as the only trusted one), ``cache=SIZE`` (the
+limit of the process's page cache, such as ``256MiB``, or ``off``).
 
 The API key takes the place of the URL's password, because frameworks hide passwords in logs and
 error reports.
@@ -21,6 +22,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from attrs import field, frozen
 
+from torpor import units
 from torpor.calls import Consistency
 
 SCHEME: Final = "torpor"
@@ -44,6 +46,8 @@ class Dsn:
     foreign_keys: bool | None = None
     ca: str | None = None
     """The path of the CA's certificate."""
+    cache: str | None = None
+    """A text that :func:`cache_size` accepts."""
 
 
 def parse_dsn(dsn: str, key: str = "") -> Dsn:
@@ -82,6 +86,7 @@ def dsn_from_parts(
     foreign_keys: bool | None = None
     tls: bool | None = None
     ca: str | None = None
+    cache: str | None = None
     for name, value in query:
         match name:
             case "peer":
@@ -102,6 +107,9 @@ def dsn_from_parts(
                 mode = value.upper()
             case "foreign_keys":
                 foreign_keys = _parse_boolean(name, value)
+            case "cache":
+                cache_size(value)
+                cache = value
             case _:
                 raise ValueError(f"{name}={value} in the address is an unknown option or value")
     if ca and tls is False:
@@ -110,9 +118,16 @@ def dsn_from_parts(
     bracketed = f"[{host}]" if ":" in host else host
     peers = (f"{bracketed}:{port or DEFAULT_PORT}", *other_peers)
     addresses = tuple(f"{scheme}://{peer}" for peer in peers)
-    return Dsn(
-        app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys, ca
-    )
+    options = autocommit, timeout, consistency, mode, foreign_keys, ca, cache
+    return Dsn(app, database, key, addresses, *options)
+
+
+def cache_size(value: object) -> int:
+    """Return the bytes that the option ``cache`` allows, or 0 if it is off. Raises ValueError."""
+    size = 0 if value == "off" else units.size(str(value))
+    if size is None:
+        raise ValueError(f"cache must be off, or a size such as 64MiB, not {value!r}")
+    return size
 
 
 def _parse_boolean(name: str, value: str) -> bool:

@@ -146,6 +146,7 @@ class Gateways:
         for peer in peers:
             address_of(peer)
         self._peers = tuple(dict.fromkeys(peer.rstrip("/") for peer in peers))
+        self.peer_set: Final = frozenset(self._peers)
         self._first = self._peers[0]
         self._failed: dict[str, float] = {}
         self.silent: set[str] = set()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import atexit
 import ssl
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from typing import Final
 
 from attrs import frozen
@@ -59,6 +59,12 @@ def trusting(ca: str | None) -> dict[str, ssl.SSLContext]:
         except OSError as error:
             raise ValueError(f"cannot read a CA's certificate from {ca}: {error}") from None
     return {"tls": _contexts[ca]}
+
+
+def identity_of(client: Client) -> Hashable:
+    """Return a value that is equal for two clients only if they have the same gateways, application
+    and key, and require the same schema."""
+    return client._gateways.peer_set, client._headers  # pyright: ignore[reportPrivateUsage]
 
 
 class SharedClient(Client):

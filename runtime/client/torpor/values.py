@@ -277,6 +277,12 @@ def json_value(value: Value) -> Any:
     return value
 
 
+def row_bytes(row: Row) -> bytes:
+    """Encode a row for a digest. The encoding distinguishes 1 from 1.0, and is the same in all
+    versions of Python, because the server computes such digests too."""
+    return ascii(row).encode()
+
+
 def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
     """Build :class:`Rows` from the decoded JSON of one result. ``tagged`` says whether a value may
     be a blob in the form ``{"base64": …}``. If it is false, the values are not examined, which is

@@ -16,6 +16,7 @@ from typing import Any, Final, Literal
 from urllib.parse import quote, urlsplit
 
 import httptools
+import orjson
 from attrs import field, frozen
 
 from torpor.calls import Call
@@ -104,6 +105,8 @@ def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> b
         head += f"idempotency-key: {call.idempotency_key}\r\n"
     if call.step_id is not None:
         head += f"x-torpor-step-id: {call.step_id}\r\n"
+    if call.cache is not None:
+        head += f"x-torpor-cache: {orjson.dumps(call.cache).decode()}\r\n"
     if call.never_creates:
         head += "x-torpor-create: never\r\n"
     return f"{head}\r\n".encode()

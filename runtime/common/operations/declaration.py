@@ -187,6 +187,8 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     changes: bool = False
     """Whether the operation changes something. If so, it is audited and is a POST. Otherwise it is
     a GET."""
+    reports_changes: bool = False
+    """Whether the result can acknowledge a change of databases that was made in the background."""
     reveals_data: bool = False
     """Whether the operation returns tenants' data and changes nothing. If so, it is audited as an
     access."""

@@ -38,6 +38,9 @@ field in a JSON body."""
 STEP_ID: Final = b"x-torpor-step-id"
 """The header in which a client gives a step of a session a random id. It is a header for the same
 reason as :data:`CREATE`."""
+CACHE: Final = b"x-torpor-cache"
+"""The header in which the Python client describes its page cache. It is a header for the same
+reason as :data:`CREATE`."""
 _STEP_ID: Final = re.compile(rb"[!-~]{1,128}")
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
@@ -243,6 +246,8 @@ class Call(msgspec.Struct, frozen=True):
     a missing database."""
     step_id: str = ""
     """The value of the header :data:`STEP_ID`, or an empty string."""
+    cache: bytes = b""
+    """The value of the header :data:`CACHE`, or empty."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""
@@ -347,9 +352,12 @@ class Call(msgspec.Struct, frozen=True):
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
-        """Return this call with what its headers ``X-Torpor-Step-Id``, ``X-Torpor-Create`` and
-        ``X-Torpor-Schema`` require. Raises :class:`ApiError` if one is malformed."""
+        """Return this call with what its headers ``X-Torpor-Cache``, ``X-Torpor-Step-Id``,
+        ``X-Torpor-Create`` and ``X-Torpor-Schema`` require. Raises :class:`ApiError` if one is
+        malformed."""
         call = self
+        if (cache := headers.get(CACHE)) is not None:
+            call = msgspec.structs.replace(call, cache=cache)
         if (step_id := headers.get(STEP_ID)) is not None:
             if not _STEP_ID.fullmatch(step_id):
                 detail = "X-Torpor-Step-Id must be 1 to 128 ASCII characters without spaces"

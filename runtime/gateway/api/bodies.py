@@ -15,6 +15,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from protocol.wire.versions import Since
 from runtime.common.operations.changes import Preview
 from runtime.common.operations.declaration import (
     Argument,
@@ -29,6 +30,7 @@ from runtime.common.operations.declaration import (
 from runtime.common.operations.history import Point
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql.messages import Failure, State
+from torpor.calls import CACHED_READS
 
 Arguments = list[Argument] | dict[str, Argument] | None
 """The arguments of a statement: an array for ``?`` parameters, or an object for ``:name``
@@ -185,6 +187,14 @@ Token = Annotated[
 ]
 
 
+class CachedRead(Struct, frozen=True, forbid_unknown_fields=True):
+    """A read that the Python client has answered from its page cache, with a digest of its rows."""
+
+    sql: Reading
+    args: Arguments
+    digest: Annotated[bytes, Meta(max_length=32)]
+
+
 class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     """One request (a *step*) of a session, which behaves as an SQLite connection. ``state`` and
     ``session``: copy these from the previous response.
@@ -192,7 +202,8 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     at most this many rows, and a step without queries returns the next ones. ``close``: end the
     session after the queries, and roll back an open transaction. ``implicit``: a driver began the
     transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it.
-    ``missing_is_empty``: a database that does not exist reads as an empty one."""
+    ``missing_is_empty``: a database that does not exist reads as an empty one. ``cached_reads`` is
+    only for the Python client's page cache."""
 
     database: Name
     queries: list[Writing | Statement] = []
@@ -206,6 +217,7 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     consistency: Consistency = "weak"
     format: Format = "items"
     big_integers: BigIntegers = "number"
+    cached_reads: Annotated[list[CachedRead], Meta(max_length=CACHED_READS), Since(6)] = []
 
 
 class CreateTable(Struct, frozen=True, forbid_unknown_fields=True):
@@ -290,13 +302,15 @@ class Done(Struct, frozen=True):
 class SessionAnswer(Struct, frozen=True):
     """The response to a step of a session. ``results`` has an entry for each query that has
     succeeded. If a query has failed, ``error`` says why. A result with ``more`` has an open cursor
-    with further rows. Send ``state`` and ``session`` back with the next step."""
+    with further rows. Send ``state`` and ``session`` back with the next step. ``cache`` is only for
+    the Python client's page cache."""
 
     results: list[dict[str, Any]]
     in_transaction: bool
     state: State
     session: str | None
     error: Failure | msgspec.UnsetType = msgspec.UNSET
+    cache: Annotated[dict[str, Any] | msgspec.UnsetType, Since(6)] = msgspec.UNSET
 
 
 class CreatedToken(Struct, frozen=True):

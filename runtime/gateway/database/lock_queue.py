@@ -34,6 +34,10 @@ class LockQueue:
         """In order of arrival, each waiter with the ``since`` that it has given."""
         self._departures = deque[_Departure](maxlen=_DEPARTURES)
 
+    @property
+    def is_held(self) -> bool:
+        return self._is_held
+
     async def acquire(self, since: float | None = None) -> None:
         """Wait for the lock. A session passes the monotonic time at which it began to wait. A
         waiter without that releases the lock by itself, so it is never passed over."""

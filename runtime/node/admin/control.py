@@ -59,11 +59,17 @@ class _Pending(NamedTuple):
 
 class Control:
     """Serves the management operations that arrive on the control socket or from gateway workers.
-    ``respond(worker, frame)`` sends a frame to the worker with that number."""
+    ``respond(worker, frame)`` sends a frame to the worker with that number. ``client_lease_s`` is
+    the length of the longest lease that a worker grants to a client."""
 
     def __init__(
-        self, node: LocalNode, audit: AuditLog, respond: Callable[[int, frames.ToWorker], object]
+        self,
+        node: LocalNode,
+        audit: AuditLog,
+        respond: Callable[[int, frames.ToWorker], object],
+        client_lease_s: float = 0.0,
     ) -> None:
+        self._client_lease_s = client_lease_s
         self._node = node
         self._audit = audit
         self._send = respond
@@ -218,6 +224,8 @@ class Control:
                 self._resolve(target, arguments.database, request)
             answer = await self._node.call(operation, arguments, request)
             outcome = "ok"
+            if operation.changes or operation.reports_changes:
+                await self._outlast_client_leases()
             return answer
         except Rejected as rejected:
             outcome = "unknown" if rejected.problem == "members-unheard" else rejected.problem
@@ -235,6 +243,12 @@ class Control:
                 )
                 with trio.move_on_after(_AUDITED_S):
                     await self._audit.stored()
+
+    async def _outlast_client_leases(self) -> None:
+        """Wait until no client can still read from its page cache what an operation has replaced.
+        A restore, a drop or a push does that without the database's writer, which knows the leases.
+        But every read that saw the old contents was sent before the operation ended."""
+        await trio.sleep(self._client_lease_s)
 
     def _resolve(self, target: Target, name: str, request: Request) -> None:
         """Look up the database that the request names, store its record in ``request.resolved``,

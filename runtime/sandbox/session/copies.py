@@ -73,7 +73,7 @@ def read(outer: OuterFile, query: Callable[[str], list[Any]], progress: Progress
     view = _View(outer)
     if progress.for_turso:
         _adapt(view, schema)
-    pages = {number: _scrubbed(number, view.page(number)) for number in numbers}
+    pages = {number: scrubbed(number, view.page(number)) for number in numbers}
     if 1 in pages:
         pages[1] = _first_page(pages[1], zlib.crc32(repr(schema).encode() + outer.page(1)[40:44]))
     return Part(head, count, pages, following)
@@ -111,7 +111,7 @@ def _first_page(page: bytes, schema_hash: int) -> bytes:
     return b"".join((page[:18], b"\2\2", page[20:40], cookie, page[44:]))
 
 
-def _scrubbed(number: int, page: bytes) -> bytes:
+def scrubbed(number: int, page: bytes) -> bytes:
     """Return a page with its unused space zeroed, if it is a B-tree page. ``secure_delete`` clears
     deleted rows, but does not promise to clear the old bytes of a row that has moved. The client
     could read those even after the row was deleted."""

@@ -34,10 +34,11 @@ SETTINGS: Final = SEMANTIC | _names(
 )
 """The pragmas that a client can set, and whose values its session keeps from one request to the
 next."""
-IRREVERSIBLE: Final = _names("case_sensitive_like")
+IRREVERSIBLE: Final = _names("case_sensitive_like reverse_unordered_selects")
 """The pragmas after which a connection cannot be reused, because setting them back does not restore
 its behaviour. With any value, ``case_sensitive_like`` registers a LIKE that is not deterministic,
-so a schema with LIKE in an index becomes malformed."""
+so a schema with LIKE in an index becomes malformed. Under ``reverse_unordered_selects``, SQLite
+loads the samples of ``sqlite_stat4`` in the wrong order, and goes on planning with them."""
 ANSWERED: Final = {
     "journal_mode": "SELECT 'wal' AS journal_mode",
     "locking_mode": "SELECT 'normal' AS locking_mode",

@@ -19,6 +19,7 @@ import orjson
 from runtime.common.sql.messages import SAFE_INTEGER, Form
 from runtime.sandbox.session.errors import Failed
 from torpor.columns import distinct
+from torpor.values import row_bytes
 
 Description = tuple[tuple[str, str | None], ...]
 """The name and the declared type of each column."""
@@ -89,6 +90,14 @@ class Cursor:
         if self._hash is None or earlier._hash is None:
             return False
         return (self._columns, self._hash.digest()) == (earlier._columns, earlier._hash.digest())
+
+    def digest(self) -> bytes:
+        """Read all rows, and return their hash as a client computes it for a
+        :class:`~runtime.common.sql.messages.CachedRead`."""
+        digest = hashlib.sha256()
+        for row in self._rows:
+            digest.update(row_bytes(row))
+        return digest.digest()
 
     def close(self) -> None:
         self._cursor.close(True)

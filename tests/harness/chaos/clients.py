@@ -8,11 +8,12 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import trio
-from attrs import define, evolve
+from attrs import define, evolve, field
 
+from tests.caching import Program
 from tests.harness.chaos.history import ACCOUNTS, History, Operation, Outcome, Read, Write
 from tests.harness.journal import Journal
 from tests.harness.machines import Machine, Machines
@@ -27,6 +28,8 @@ from torpor import (
     Value,
     Written,
 )
+from torpor.calls import Call
+from torpor.values import as_rows
 
 CLIENTS: Final = 3
 """The number of concurrent clients of each database."""
@@ -38,6 +41,7 @@ READING: Final = (0.0, 6.0)
 QUIET: Final = (0.0, 7.0)
 PAUSE: Final = 0.2
 """The longest pause between two operations of a client, in seconds."""
+CACHED_READS: Final = 5
 GIVE_UP_AFTER: Final = 150.0
 """Seconds without a success after which a database counts as failed."""
 LIST: Final = 20.0
@@ -104,6 +108,8 @@ class Database:
     chance: random.Random
     journal: Journal
     _values: int = 0
+    _programs: dict[int, Program] = field(init=False, factory=dict[int, Program])
+    """For each client, the program that reads through a page cache."""
 
     async def create(self) -> bool:
         """Retry until the database exists. Returns False after :data:`GIVE_UP_AFTER`."""
@@ -184,8 +190,9 @@ class Database:
 
     async def _client(self, client: int, until: float, *, writes: bool = True) -> bool:
         """One operation after the other, at least one. Returns whether the last one succeeded."""
-        reads = [self._read, self._balances]
-        operations = [self._append, self._transfer, self._decide, *reads] if writes else reads
+        reads = [self._read, self._balances, self._read_cached, self._read_cached]
+        changes = [self._append, self._transfer, self._decide, self._decide_cached]
+        operations = [*changes, *reads] if writes else reads
         while True:
             operation = self.chance.choice(operations)
             good = await operation(client)
@@ -249,6 +256,57 @@ class Database:
             return await database.atomically(work)
 
         return await self._sent("open transfer", f"{self.name}, bank", client, write, send)
+
+    def _program(self, client: int) -> Program:
+        async def send(call: Call[Any]) -> Any:
+            return await self.gateways.any(self.chance).request(call)
+
+        if client not in self._programs:
+            self._programs[client] = Program(self.name, send)
+        return self._programs[client]
+
+    async def _decide_cached(self, client: int) -> bool:
+        """Like :meth:`_decide`, but the balances may come from the page cache. The server then
+        learns of that read only with the first write."""
+        write = self._move()
+        program = self._program(client)
+
+        async def send(_database: AsyncDatabase, _key: bool) -> Write:
+            session = program.connect()
+            run = partial(program.run, session=session)
+            try:
+                await run("BEGIN")
+                await run("SELECT 1 FROM ballast WHERE id = -1")
+                rows = as_rows(await run(BALANCES))
+                count, *balances = (_integer(amount) for _, amount in rows)
+                for account, more in ((write.source, -write.amount), (write.target, write.amount)):
+                    change = "UPDATE accounts SET amount = ? WHERE id = ?"
+                    await run(change, [balances[account - 1] + more, account])
+                await run("INSERT INTO moves VALUES (?, ?)", [count + 1, write.value])
+                await run("COMMIT")
+            except TorporError:
+                with suppress(TorporError):
+                    await program.drive(session, session.close())
+                raise
+            return evolve(write, position=count + 1)
+
+        return await self._sent("cached transfer", f"{self.name}, bank", client, write, send)
+
+    async def _read_cached(self, client: int) -> bool:
+        """Read the balances a few times, as a page would, through the client's page cache."""
+        program = self._program(client)
+
+        async def send(_database: AsyncDatabase, _key: bool) -> Read:
+            requests = program.requests
+            count, *balances = (_integer(amount) for _, amount in await program.read(BALANCES))
+            self.journal.counts["reads from the cache"] += program.requests == requests
+            return Read(count, None, (0, *balances))
+
+        for _ in range(CACHED_READS):
+            if not await self._sent("cached read", f"{self.name}, bank", client, None, send):
+                return False
+            await trio.sleep(self.chance.uniform(0, PAUSE / 2))
+        return True
 
     async def _read(self, client: int) -> bool:
         """Read the present list or the one before."""

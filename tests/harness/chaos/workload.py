@@ -36,6 +36,9 @@ SETTINGS: Final[Settings] = {
 }
 """Only schedules are shorter than by default, so that a run of minutes has hibernations and
 replacements."""
+CLIENT_LEASE_S: Final = 0.4
+"""The lease of the page cache outlasts a write here, so that a server which ignored it would give
+stale reads."""
 AT_ONCE: Final = 8
 """Databases that are queried together after the faults. All nodes share this machine's CPUs."""
 AFTER_FAULTS: Final = 5.0
@@ -64,7 +67,7 @@ class Run:
         (secret := self.directory / "bucket.secret").touch(0o600)
         secret.write_text(secrets.token_hex(32))
         settings = SETTINGS | {"history": {"url": str(bucket), "secret_file": str(secret)}}
-        machines = Machines(self.directory, journal, settings, self.delay)
+        machines = Machines(self.directory, journal, settings, self.delay, CLIENT_LEASE_S)
         self._history = History(self.directory / "history.jsonl")
         past = Past(self._databases, self._history, self._chance("past"), journal)
         mirrors = Mirrors(self._databases, self._chance("mirrors"), journal)
@@ -165,4 +168,6 @@ class Run:
             if verdict == "Illegal":
                 for operation in checker.shortest(objects[name])[:SHOWN]:
                     self.journal.log(f"  {operation}")
+        if not self.journal.counts["reads from the cache"]:
+            self.journal.fail("the page cache has answered no read")
         self.journal.log(f"porcupine checked {len(objects)} lists and banks")

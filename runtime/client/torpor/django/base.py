@@ -14,7 +14,7 @@ import re
 from collections.abc import Generator, Iterable, Mapping
 from contextlib import contextmanager
 from decimal import Decimal
-from functools import partial
+from functools import lru_cache, partial
 from itertools import tee
 from typing import Any, Final
 
@@ -55,9 +55,7 @@ class _Cursor(dbapi.Cursor):
             super().execute(
                 _with_sqlite_placeholders(operation, parameters), _adapt_parameters(parameters)
             )
-        names = (re.split(r"[ (]", column[1])[0] for column in self.description or ())
-        converters = tuple(map(_CONVERTERS.get, names))
-        self._converters = converters if any(converters) else ()
+        self._converters = _converters_of(self.description or ())
         return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
@@ -97,6 +95,14 @@ class _TenantCursor(_Cursor):
             # Django builds its own exception from these arguments.
             error.args = (diagnosis.message_of(error, self._wrapper, self._tenant),)
             raise
+
+
+@lru_cache(256)
+def _converters_of(description: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the converter or None for each column, or nothing if no column has one."""
+    names = (re.split(r"[ (]", column[1])[0] for column in description)
+    converters = tuple(map(_CONVERTERS.get, names))
+    return converters if any(converters) else ()
 
 
 def _convert_result(convert: Any, value: Any) -> Any:
@@ -200,9 +206,27 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         for only_for_files in ("detect_types", "check_same_thread", "uri"):
             del params[only_for_files]
         self.transaction_mode = mode or self.transaction_mode
-        location, mark, options = str(params.pop("database")).partition("?")
-        dsn = f"{location.rpartition('/')[0]}/{self.current_database()}{mark}{options}"
+        del params["database"]
+        dsn = self._dsn_of(self.current_database())
         return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
+
+    def _dsn_of(self, database: str) -> str:
+        location, mark, options = str(self.settings_dict["NAME"]).partition("?")
+        return f"{location.rpartition('/')[0]}/{database}{mark}{options}"
+
+    def read_tenant(self, tenant: str) -> None:
+        """Send a trivial read to a tenant's database. It has a connection of its own, so it is no
+        part of a transaction or of a query log. Raises :class:`torpor.dbapi.Error`."""
+        options = self.settings_dict["OPTIONS"]
+        connection = dbapi.connect(
+            self._dsn_of(self.database_of(tenant)),
+            key=self.settings_dict["PASSWORD"],
+            create=False,
+            client_factory=lambda *_, **__: self.torpor,
+            **{name: options[name] for name in ("cache", "consistency") if name in options},
+        )
+        connection.autocommit = True
+        connection.execute("SELECT 1")
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
         self._tenant = scope.current_tenant(self.alias)

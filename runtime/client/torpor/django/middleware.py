@@ -18,7 +18,7 @@ from django.http import HttpResponseNotFound
 from django.utils.module_loading import import_string
 
 from torpor.django.scope import tenant
-from torpor.django.tenants import exists
+from torpor.django.tenants import exists_for_page
 
 
 class TenantMiddleware:
@@ -46,7 +46,7 @@ class TenantMiddleware:
         name = self._tenant_of(request)
         if name is None:
             return self._get_response(request)
-        if not exists(name):
+        if not exists_for_page(name):
             return _not_found()
         with tenant(name):
             return _keep_context(self._get_response(request))
@@ -55,7 +55,7 @@ class TenantMiddleware:
         name = await sync_to_async(self._tenant_of)(request)
         if name is None:
             return await self._get_response(request)
-        if not await sync_to_async(exists)(name):
+        if not await sync_to_async(exists_for_page)(name):
             return _not_found()
         with tenant(name):
             return _keep_context(await self._get_response(request))

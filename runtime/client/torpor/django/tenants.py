@@ -17,6 +17,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
 from torpor.django.scope import NO_PATTERN
 from torpor.errors import NoSuchDatabase
@@ -74,6 +75,21 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
         connection.torpor.database(connection.database_of(name)).info()
     except NoSuchDatabase:
         return False
+    return True
+
+
+def exists_for_page(name: str) -> bool:
+    """Like :func:`exists` for the default alias, but this finds out by reading the tenant. The read
+    gets the page cache's lease, which the page's first query would otherwise have to request."""
+    connection = _connection(DEFAULT_DB_ALIAS)
+    if not is_tenant(name, connection):
+        return False
+    try:
+        connection.read_tenant(name)
+    except dbapi.Error as error:
+        is_missing = error.problem is not None and error.problem.type == "no-such-database"
+        # After another error the view still runs, because it may need no query.
+        return not is_missing and exists(name)
     return True
 
 

@@ -66,6 +66,7 @@ class TorporDialect(SQLiteDialect):
         arguments |= {
             "isolation_level": dsn.transaction_mode or "",
             "foreign_keys": dsn.foreign_keys,
+            "cache": dsn.cache,
         }
         return [], arguments
 
