@@ -3,11 +3,12 @@
 import { createInterface } from "node:readline";
 import { createClient } from "@libsql/client";
 
-const { system, places, key, database } = JSON.parse(process.argv.at(-1));
+const { client, system, places, key, database } = JSON.parse(process.argv.at(-1));
+const scheme = client === "libsql_ws" ? "ws" : "http";
 const connections = places.map((place) =>
   system === "sqlite"
     ? createClient({ url: `file:${place}/${database}.db` })
-    : createClient({ url: `http://${place}/db/${database}/`, authToken: key }),
+    : createClient({ url: `${scheme}://${place}/db/${database}/`, authToken: key }),
 );
 
 async function read(db, number) {
