@@ -255,6 +255,27 @@ def test_trigger_fires_once_and_a_vector_index_does_not_matter(tenant: Tenant) -
     tenant.follow(copies, "SELECT id FROM e ORDER BY vector_distance_cos(x, vector32('[0,1]'))")
 
 
+def test_copies_follow_a_table_whose_vector_index_has_bits(tenant: Tenant) -> None:
+    def vector(x: int) -> str:
+        return f"vector32('{[x, 1] * 128}')"
+
+    tenant.database.execute(
+        f"""CREATE TABLE e (id INTEGER PRIMARY KEY, x F32_BLOB(256));
+        CREATE INDEX ex ON e (libsql_vector_idx(x));
+        INSERT INTO e VALUES (1, {vector(1)}), (2, {vector(2)}), (3, NULL)"""
+    )
+    copies = tenant.copies()
+    for number, copy in enumerate(writers(tenant), 1):
+        copy.write(f"INSERT INTO e VALUES ({number + 3}, {vector(number + 3)})")
+        copy.write(f"DELETE FROM e WHERE id = {number}")
+    nearest = f"SELECT id FROM e WHERE x NOT NULL ORDER BY vector_distance_cos(x, {vector(9)})"
+    assert tenant.rows(f"SELECT id FROM vector_top_k('ex', {vector(9)}, 9)") == [[5], [4]]
+    for copy in copies:
+        copy.sync()
+        assert copy.rows(nearest) == [[5], [4]], copy.kind
+        assert copy.rows("SELECT count(*) FROM e") == [[3]], copy.kind
+
+
 # Embedded replicas.
 
 

@@ -33,6 +33,7 @@ from runtime.sandbox.files.import_build import DAMAGED_TRAILER
 from runtime.sandbox.files.import_check import check_whole
 from runtime.sandbox.files.import_libsql import normalised
 from runtime.sandbox.files.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
+from runtime.sandbox.vectors import index as vector_index
 from torpor.cli.errors import Failed
 
 _RQLITE_FILE: Final = "db.sqlite"
@@ -221,7 +222,8 @@ def digest(file: Path) -> bytes:
     hashed = hashlib.sha256()
     with _reading(file) as database:
         schema = "SELECT name, sql FROM sqlite_schema ORDER BY name"
-        hashed.update(repr(database.execute(schema).fetchall()).encode())
+        for name, sql in database.execute(schema).fetchall():
+            hashed.update(repr((name, vector_index.as_declared(sql or ""))).encode())
         versions = "SELECT * FROM pragma_user_version, pragma_application_id"
         hashed.update(repr(database.execute(versions).fetchall()).encode())
         for table, without_rowid in database.execute(_STORED_TABLES).fetchall():

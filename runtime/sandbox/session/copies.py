@@ -202,7 +202,7 @@ def _without_body(sql: str) -> str:
 
 def _without_vectors(sql: str) -> str:
     """Turn a vector index, with which the client cannot open a file, into an index on another
-    expression. Its entries stay valid, because both expressions are always NULL."""
+    expression. No query uses that, so only an integrity check notices entries that are not NULL."""
     index = vector_index.Definition.read(sql)
     if index is None:
         return sql

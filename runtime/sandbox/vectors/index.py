@@ -1,9 +1,13 @@
 """libSQL's vector indexes: ``CREATE INDEX i ON t (libsql_vector_idx(v))``, and ``vector_top_k``.
 
-libSQL keeps a graph for approximate search. Here ``vector_top_k`` scans the table, so its result is
-exact, and the index only has to check each vector that is written. It is an ordinary index on an
-expression whose value is always NULL. An SQL function cannot see the type of its argument's column,
-so the stored definition has it as a last argument, such as ``'column=F32_BLOB(3)'``. Plain SQLite
+libSQL keeps a graph for approximate search. Here a vector index is an ordinary index on an
+expression, which checks each vector that is written, and gives one bit for each of its dimensions
+(:func:`_bits`). ``vector_top_k`` takes the rows whose bits are nearest as candidates, and ranks
+those exactly. If bits would not find the nearest rows, the entries are NULL, and all rows are
+candidates.
+
+An SQL function cannot see the type of its argument's column, so the stored definition has it as a
+last argument, such as ``'column=F32_BLOB(3)'`` or ``'column=F32_BLOB(768) bits'``. Plain SQLite
 cannot create such an index, so a dump has a *placeholder*: an empty partial index whose condition
 quotes the original statement.
 
@@ -13,6 +17,7 @@ The texts of errors are libSQL's (``libsql-sqlite3/src/vectorIndex.c``), since p
 from __future__ import annotations
 
 import re
+from array import array
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final
@@ -22,6 +27,7 @@ from attrs import frozen
 
 from runtime.common.sql import lexer
 from runtime.common.sql.lexer import literal, quoted, unquoted
+from runtime.sandbox.vectors import extension
 from runtime.sandbox.vectors.values import MAX_DIMENSIONS, Format, Vector
 
 MARKER: Final = "libsql_vector_idx"
@@ -29,6 +35,15 @@ MARKER: Final = "libsql_vector_idx"
 SEARCH: Final = "vector_top_k"
 """The table-valued function that searches a vector index."""
 _COLUMN: Final = "column="
+_BITS: Final = " bits"
+"""Follows the column's type in the definition of an index whose entries are not NULL."""
+_MIN_DIMENSIONS: Final = 256
+"""Fewer bits than this tell too little about a vector."""
+_CANDIDATES: Final = 1_000
+"""The least number of candidates of a search."""
+_CANDIDATES_PER_ROW: Final = 10
+"""The least number of candidates for each row that a search is to return."""
+_MAX_CANDIDATES: Final = 1 << 40
 _FORMATS: Final = {
     **Format.__members__,
     **{f"F{kind.name.removeprefix('FLOAT')}_BLOB": kind for kind in Format},
@@ -39,8 +54,8 @@ _OPTION: Final = re.compile(
     r"|alpha=[0-9.e+-]+|(?:search_l|insert_l|max_neighbors)=0*[1-9][0-9]*",
     re.IGNORECASE,
 )
-"""Matches the options that libSQL accepts for a vector index. All but ``metric`` tune libSQL's
-graph, and have no effect here."""
+"""Matches the options that libSQL accepts for a vector index. All but ``metric`` and
+``search_l`` tune libSQL's graph, and have no effect here."""
 _ARGUMENTS: Final = 3
 """The number of arguments of :data:`SEARCH`. They are the hidden columns of its virtual table, and
 come before the column ``id``."""
@@ -55,6 +70,8 @@ class Definition:
     options: tuple[str, ...]
     """The arguments of :data:`MARKER` after the column, such as ``metric=l2``. The argument with
     the column's type, which Torpor adds, is not among them."""
+    stored: str
+    """That argument, or an empty string if the statement is a client's."""
     head: str
     """The statement's text up to and including the last option, or the column if there is no
     option."""
@@ -87,17 +104,34 @@ class Definition:
         if tokens.index("(") != call - 3 or tokens[last + 1 : last + 3] != [")", ")"]:
             raise _error(f"must contain exactly one column wrapped into the {MARKER} function")
         closing = last + 1
+        stored = ""
         if options and options[-1].startswith(_COLUMN):
-            last, options = last - 2, options[:-1]
+            stored = options.pop()
+            last -= 2
         has_condition = names[closing + 2 : closing + 3] == ["where"]
         return cls(
             table=unquoted(tokens[call - 4]),
             column=unquoted(tokens[call]),
             options=tuple(options),
+            stored=stored,
             head=sql[: spans[last][1]],
             tail=sql[spans[closing][0] :],
             condition=sql[spans[closing + 2][1] : spans[-1][1]] if has_condition else "",
         )
+
+    @property
+    def metric(self) -> str:
+        """``cos`` or ``l2``."""
+        return "l2" if "metric=l2" in map(str.lower, self.options) else "cos"
+
+    def candidates(self, count: int) -> int:
+        """Return how many candidates a search for ``count`` rows takes from the index."""
+        least: list[float] = [_CANDIDATES, _CANDIDATES_PER_ROW * count]
+        for option in self.options:
+            name, _, value = option.lower().partition("=")
+            if name == "search_l":
+                least.append(float(value))  # int() would reject thousands of digits.
+        return int(min(max(least), _MAX_CANDIDATES))
 
     def column_type(self, db: Any) -> str:
         """Return the declared type of the column. Raises :class:`apsw.SQLError`."""
@@ -129,18 +163,32 @@ def _error(text: str) -> apsw.SQLError:
     return apsw.SQLError(f"vector index: {text}")
 
 
-def as_stored(db: Any, sql: str) -> str:
+def as_stored(db: Any, sql: str, *, allows_bits: bool) -> str:
     """Return the statement to run for a client's CREATE statement. A vector index, or its
     placeholder from a dump, is validated and gets the column's type as a last argument. Any other
-    statement is returned unchanged. Raises :class:`apsw.Error`."""
+    statement is returned unchanged. ``allows_bits`` is false while a node of 0.6 may have to write
+    to the index. Raises :class:`apsw.Error`."""
     if (definition := Definition.read(_original(sql))) is None:
         return sql
     for option in definition.options:
         if not _OPTION.fullmatch(option):
             raise _error(f"invalid vector index parameter '{option}': invalid parameter")
-    _shape(declared := definition.column_type(db))
+    declared = definition.column_type(db)
+    kind, dimensions = _shape(declared)
     definition.key(db)
-    return f"{definition.head}, {literal(_COLUMN + declared)}{definition.tail}"
+    stored = _COLUMN + declared
+    # Bits keep only the direction of a vector, and different vectors can have the same bits.
+    is_by_angle = definition.metric == "cos" and kind is not Format.FLOAT1BIT
+    is_unique = lexer.words(sql, 2)[1] == "unique"
+    if allows_bits and is_by_angle and dimensions >= _MIN_DIMENSIONS and not is_unique:
+        stored += _BITS
+    return f"{definition.head}, {literal(stored)}{definition.tail}"
+
+
+def as_declared(sql: str) -> str:
+    """Return a stored statement without the argument that :func:`as_stored` has added."""
+    definition = Definition.read(sql)
+    return sql if definition is None else definition.head + definition.tail
 
 
 def as_dumped(sql: str) -> str:
@@ -174,8 +222,8 @@ def _shape(declared: str) -> tuple[Format, int]:
     return _FORMATS[match[1]], int(match[2])
 
 
-def _check(value: Any, declared: str, operation: str) -> None:
-    """Raise :class:`apsw.SQLError` unless a value is a vector that fits a column's type."""
+def _checked(value: Any, declared: str, operation: str) -> Vector:
+    """Parse a vector. Raises :class:`apsw.SQLError` unless it fits a column's type."""
     vector = Vector.of(value)
     kind, dimensions = _shape(declared)
     if vector.dimensions != dimensions:
@@ -183,19 +231,32 @@ def _check(value: Any, declared: str, operation: str) -> None:
     elif vector.format is not kind:
         detail = f"vector type differs from column type: {vector.format:d} != {kind:d}"
     else:
-        return
+        return vector
     raise apsw.SQLError(f"vector index({operation}): {detail}")
+
+
+def _bits(vector: Vector) -> bytes:
+    """Return a bit for each element, which says whether it exceeds the next one. Unlike an
+    element's own sign, that also tells vectors apart whose elements are all positive. Indexes store
+    the result, so it must never change."""
+    elements = array("f", vector.elements)
+    padding = bytes(elements.itemsize * (-len(elements) % 8))
+    own = elements.tobytes() + padding
+    following = (elements[1:] + elements[:1]).tobytes() + padding
+    signs = "SELECT vec_quantize_binary(vec_sub(?, ?))"
+    return extension.EMPTY.execute(signs, (own, following)).get
 
 
 def _marker(value: Any, *options: Any) -> Any:
     """Implement :data:`MARKER`. In an index, it checks that ``value`` fits the column's type, and
-    returns NULL. Outside an index it returns ``value``, as in libSQL."""
+    returns the entry. Outside an index it returns ``value``, as in libSQL."""
     last = options[-1] if options else None
     if not (isinstance(last, str) and last.startswith(_COLUMN)):
         return value
-    if value is not None:
-        _check(value, last.removeprefix(_COLUMN), "insert")
-    return None
+    if value is None:
+        return None
+    vector = _checked(value, last.removeprefix(_COLUMN).removesuffix(_BITS), "insert")
+    return _bits(vector) if last.endswith(_BITS) else None
 
 
 def _nearest(db: Any, name: Any, vector: Any, count: Any) -> list[Any]:
@@ -205,18 +266,30 @@ def _nearest(db: Any, name: Any, vector: Any, count: Any) -> list[Any]:
             "vector index(search): third parameter (k) must be a non-negative integer"
         )
     definitions = db.execute(
-        "SELECT sql FROM main.sqlite_schema WHERE type = 'index' AND name = ? COLLATE NOCASE",
+        "SELECT sql, name FROM main.sqlite_schema WHERE type = 'index' AND name = ? COLLATE NOCASE",
         (str(name).removeprefix("main."),),
     ).fetchall()
     if (definition := Definition.read(definitions[0][0] or "") if definitions else None) is None:
         raise apsw.SQLError(f"vector index(search): index not found: {name}")
-    _check(vector, definition.column_type(db), "search")
-    metric = "l2" if "metric=l2" in map(str.lower, definition.options) else "cos"
+    wanted = _checked(vector, definition.column_type(db), "search")
     column = quoted(definition.column)
+    key = quoted(definition.key(db))
+    select = f"SELECT {key} FROM main.{quoted(definition.table)}"
+    condition = f"({definition.condition or 'true'})"
+    if definition.stored.endswith(_BITS):
+        # SQLite reads this expression's value from the index, because it is the index's own.
+        options = map(literal, (*definition.options, definition.stored))
+        entry = f"{MARKER}({column}, {', '.join(options)})"
+        # INDEXED BY fails if SQLite has simplified the condition, and no longer recognizes it.
+        indexed = "" if definition.condition else f"INDEXED BY {quoted(definitions[0][1])}"
+        condition = (
+            f"{key} IN ({select} {indexed} WHERE {entry} >= x'' AND {condition} "
+            f"ORDER BY vec_distance_hamming(vec_bit({entry}), vec_bit(x'{_bits(wanted).hex()}')) "
+            f"LIMIT {definition.candidates(int(count))})"
+        )
     rows = db.execute(
-        f"SELECT {quoted(definition.key(db))} FROM main.{quoted(definition.table)} "
-        f"WHERE {column} NOT NULL AND ({definition.condition or 'true'}) "
-        f"ORDER BY vector_distance_{metric}({column}, ?) NULLS LAST LIMIT ?",
+        f"{select} WHERE {column} NOT NULL AND {condition} "
+        f"ORDER BY vector_distance_{definition.metric}({column}, ?) NULLS LAST LIMIT ?",
         (vector, int(count)),
     )
     return [key for (key,) in rows]
@@ -253,7 +326,7 @@ class _Search:
         for column, at in usable.items():
             plan.set_aConstraintUsage_argvIndex(at, column + 1)
             plan.set_aConstraintUsage_omit(at, True)
-        # With this cost it is the outer loop of a join, so the table is scanned once, and the rows
+        # With this cost it is the outer loop of a join, so the search runs once, and the rows
         # come in the order of their distance.
         plan.estimatedCost = 1.0
         plan.estimatedRows = 100
