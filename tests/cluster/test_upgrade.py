@@ -40,6 +40,27 @@ pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
 PREVIOUS: Final = "0.6.0"
 PREVIOUS_COMMIT: Final = "24e5eeeb0ad8e85c3d5ced7b53898ed266f81500"
+PREVIOUS_CLIENT: Final = """
+import sys
+from torpor import dbapi
+from torpor.version import __version__
+print(__version__)
+app, key, *urls = sys.argv[1:]
+for url in urls:
+    with dbapi.connect(app=app, database="previous-client", key=key, peers=[url]) as db:
+        if url == urls[0]:
+            db.execute("DROP TABLE IF EXISTS t")
+            db.execute("CREATE TABLE t (url)")
+        db.execute("INSERT INTO t VALUES (?)", [url])
+        print(*db.execute("SELECT count(*) FROM t").fetchone())
+"""
+"""A program that commits a transaction through each node."""
+NEW_VECTOR_INDEX: Final = [
+    "CREATE TABLE IF NOT EXISTS t (v F32_BLOB(256))",
+    "DROP INDEX IF EXISTS i",
+    "CREATE INDEX i ON t (libsql_vector_idx(v))",
+    "INSERT INTO t VALUES (zeroblob(1024))",
+]
 
 
 @define
@@ -191,8 +212,9 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
             await start(nodes[number])
 
         async def wake_through_each_node() -> None:
+            """Return only when the database is sealed again. If it hibernated while the caller
+            has stopped a member, it would get no seal."""
             for number in range(3):
-                await until_asleep(nodes, "sleeper", sealed=True)
                 async with load.client(number) as client:
                     sleeper = client.database("sleeper")
                     found = await sleeper.query("SELECT n FROM t ORDER BY n", wake=False)
@@ -200,12 +222,19 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
                     row = len(sleeper_rows)
                     await sleeper.execute("INSERT INTO t VALUES (?)", [row], idempotency_key=True)
                     sleeper_rows.append(row)
+                await until_asleep(nodes, "sleeper", sealed=True)
+            await use_previous_client()
+
+        async def use_previous_client() -> None:
+            python = tmp_path / PREVIOUS / "bin" / "python"
+            program = [python, "-I", "-c", PREVIOUS_CLIENT, APP, load.key, *load.urls]
+            done = await trio.run_process(program, capture_stdout=True)
+            assert done.stdout.decode().split() == [PREVIOUS, "1", "2", "3"]
 
         async def cache_hits() -> int:
             """Read the hibernating database through each node, with the client's page cache. Its
             clock stands still, so that it would use any lease that it gets."""
             hits = dbapi.cache_info().hits
-            await until_asleep(nodes, "sleeper", sealed=True)
             for url in load.urls:
                 page_cache._process.entries.clear()
                 db = dbapi.connect(app=APP, database="sleeper", key=load.key, peers=[url])
@@ -215,6 +244,18 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
                         assert [row[0] for row in cursor] == sleeper_rows
             return dbapi.cache_info().hits - hits
 
+        async def new_vector_index_has_bits() -> bool:
+            """Create it in a database of its own through each node, and write to it."""
+            answers = set[bool]()
+            for number in range(3):
+                async with load.client(number) as client:
+                    vectors = client.database(f"vectors{number}")
+                    await vectors.transaction(NEW_VECTOR_INDEX, idempotency_key=True)
+                    stored = await vectors.query("SELECT sql FROM sqlite_schema WHERE name = 'i'")
+                    answers.add(" bits'" in str(stored.scalar()))
+            (answer,) = answers
+            return answer
+
         async def kill_the_leader() -> None:
             leader = await until_leader(nodes)
             await leader.killed()
@@ -223,12 +264,14 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
 
         async with load.client(0) as client:
             await client.database("sleeper").execute("CREATE TABLE t (n)")
+        await until_asleep(nodes, "sleeper", sealed=True)
         async with load.running():
             for number in range(2):
                 await install(number, __version__)
                 await wake_through_each_node()
                 await kill_the_leader()
             assert await cache_hits() == 0, "the previous release would not wait for a lease"
+            assert not await new_vector_index_has_bits()
             code, text = await torpor(nodes[0], "upgrade", "finalize")
             assert code == 1
             assert f"on these nodes first: node2 ({PREVIOUS})" in text
@@ -247,6 +290,7 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
             assert f"the cluster now uses protocol version {NEWEST}" in text
             await wake_through_each_node()
             assert await cache_hits() > 0
+            assert await new_vector_index_has_bits()
             await kill_the_leader()
         await load.check()
 
