@@ -108,6 +108,13 @@ def test_database_that_is_behind_the_baseline_is_not_migrated(file: Path) -> Non
     )
 
 
+def test_vector_index_is_no_drift_whether_or_not_it_has_bits(file: Path) -> None:
+    schema = "CREATE TABLE a (v F32_BLOB(256)); CREATE INDEX i ON a (libsql_vector_idx(v))"
+    plan = plan_of({"1.sql": schema})
+    assert ran(file, plan) == 1
+    assert rehearsed(file, plan).drift == []
+
+
 @pytest.mark.parametrize("later", ["CREATE INDEX i ON prices (cents)", "ALTER TABLE prices ADD i"])
 def test_database_that_is_ahead_of_the_sets_baseline_is_not_migrated(
     later: str, file: Path
