@@ -5,8 +5,12 @@ restarts. So each pytest process has its own share of the ports, and hands them 
 
 from __future__ import annotations
 
+import fcntl
 import os
 import random
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
 
 from runtime.cli.spawned.node import PortBlock
 from runtime.common.machine.ports import Range, can_bind
@@ -31,6 +35,15 @@ def _take(count: int) -> Range:
 def free_port(host: str = "127.0.0.1") -> int:
     """A port on which nothing listens at this address."""
     return next(port for _ in _OWN if can_bind(host, port := _take(1)[0]))
+
+
+@contextmanager
+def default_ports() -> Generator[None]:
+    """Keep other tests from the ports that ``torpor up`` prefers. Two of these commands would both
+    choose port 8080, also if one is between its runs."""
+    with Path(__file__).open("rb") as shared:
+        fcntl.flock(shared, fcntl.LOCK_EX)
+        yield
 
 
 def port_block(http: int = 64, raft: int = 64) -> PortBlock:

@@ -1,4 +1,4 @@
-# Three nodes on one machine, to try a cluster. After `make dist`, in this folder:
+# Three nodes on one machine, to try a cluster. In this folder:
 #
 #   echo "TORPOR_JOIN_TOKEN=$(openssl rand -hex 32)" > .env
 #   docker compose up --detach --wait
@@ -13,6 +13,7 @@ name: torpor
 
 x-node: &node
   image: localhost/torpor
+  platform: linux/amd64
   pull_policy: never
   entrypoint: [torpor, init, "--peer=https://db1:9345", "--peer=https://db2:9345", "--peer=https://db3:9345"]
   environment:
@@ -31,8 +32,8 @@ services:
   db1:
     <<: *node
     build:
-      context: ../../dist
-      dockerfile: ../configs/install/Containerfile
+      context: ../..
+      dockerfile: configs/install/Containerfile
     command: [--address=db1]
     hostname: db1
     ports: ["127.0.0.1:9443:9443"]

@@ -14,13 +14,15 @@ from typing import NoReturn
 
 import click
 
+from runtime.common.machine.loading import same_release
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Failed
 
 
 def _exec_simulator(*arguments: str) -> NoReturn:
     # Without -P, a folder called "sim" in the current directory would be run.
-    os.execv(sys.executable, [sys.executable, "-P", "-m", "sim", *arguments])  # noqa: S606
+    command = [sys.executable, "-P", "-m", "sim", *arguments]
+    os.execve(sys.executable, command, same_release())  # noqa: S606
 
 
 @click.command(add_help_option=False, context_settings={"ignore_unknown_options": True})

@@ -13,6 +13,7 @@ from typing import Any, NoReturn
 
 import click
 
+from runtime.common.machine.loading import same_release
 from runtime.common.machine.system import require_linux
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Unusable
@@ -39,9 +40,21 @@ from torpor.cli.resolver import HOME, Options
     metavar="HOST:PORT",
     help="The gateway's address for this run, such as 0.0.0.0:8080 in a container. It has no TLS.",
 )
+@click.option(
+    "--unconfined",
+    is_flag=True,
+    help="Run without seccomp and Landlock, if an emulator rejects them. Only for SQL that you "
+    "trust.",
+)
 @pass_admin
 def up(
-    admin: Admin, nodes: int | None, directory: Path | None, listen: str | None, *, fresh: bool
+    admin: Admin,
+    nodes: int | None,
+    directory: Path | None,
+    listen: str | None,
+    *,
+    fresh: bool,
+    unconfined: bool,
 ) -> None:
     """Run Torpor on this machine until Ctrl-C. The data is kept for the next run.
 
@@ -59,7 +72,7 @@ def up(
     key = admin.options.given_key() or os.environ.pop("TORPOR_KEY", "")
     if not re.fullmatch(r"[A-Za-z0-9_+/=-]*", key):
         raise click.UsageError("the key may have only letters, digits, and any of _-+/=")
-    run_options = up.Options(nodes, listen, key, as_json=admin.as_json)
+    run_options = up.Options(nodes, listen, key, as_json=admin.as_json, unconfined=unconfined)
     try:
         up.run(None if fresh else (directory or HOME).absolute(), run_options, echo)
     except NodeDidNotStart as error:
@@ -257,7 +270,7 @@ def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -
     if config:
         command.append(f"--config={config}")
     command += [f"--set={change}" for change in changes]
-    os.execv(sys.executable, command)  # noqa: S606
+    os.execve(sys.executable, command, same_release())  # noqa: S606
 
 
 def _config_and_changes(changes: Sequence[str]) -> tuple[Path | None, list[str]]:

@@ -23,6 +23,7 @@ import trio
 from attrs import field, frozen
 
 from protocol.limits import REPLICA_COUNTS
+from runtime.cli.spawned import node as spawned_node
 from runtime.cli.spawned.cluster import formed, join, node_rpc
 from runtime.cli.spawned.node import (
     NodeDidNotStart,
@@ -35,6 +36,7 @@ from runtime.cli.spawned.node import (
     until_interrupted,
     write_settings,
 )
+from runtime.common.confinement import unconfined
 from runtime.common.machine import cores
 from runtime.common.machine.directories import make_directory, write_atomic
 from runtime.common.machine.ports import can_bind
@@ -45,9 +47,9 @@ from runtime.node import command, store
 from runtime.node.network.identity import DIRECTORY, SECRET
 from torpor.cli.rpc import Rejected, Unreachable
 
-APP: Final = "app"
-"""The application to which the generated API key belongs. ``torpor key create`` makes keys for
-other applications."""
+APP: Final = "myapp"
+"""The application to which the API key of a new directory belongs, which is also the one of the
+guide. ``torpor key create`` makes keys for other applications."""
 GATEWAY: Final = 8080
 METRICS: Final = 8081
 """The first node uses :data:`GATEWAY` for its gateway and this port for its metrics, each only if
@@ -73,6 +75,8 @@ class Options:
     """An API key that the nodes accept in this run, in addition to the one that is stored in the
     directory."""
     as_json: bool = False
+    unconfined: bool = False
+    """Whether the nodes run without seccomp and Landlock."""
 
 
 def run(directory: Path | None, options: Options, say: Callable[[str], None]) -> None:
@@ -128,29 +132,37 @@ async def _serve(
     for number in range(count, 0, -1):
         make_directory(directory / f"node{number}", 0o700)
     key = _api_key(directory)
+    app = _application(directory, key)
+    python_options = [unconfined.OPTION] if options.unconfined else []
+    start = partial(spawned_node.command, python_options=python_options)
     async with AsyncExitStack() as stack:
         nodes: list[SpawnedNode] = []
         restarts: dict[Path, str] = {}
         for number, block in enumerate(_new_port_blocks(directory, count, options.listen), 1):
             place = directory / f"node{number}"
             if block is not None:
-                _write_node_settings(place, block, key, nodes, count)
+                _write_node_settings(
+                    place, block, {digest_of(key): app} if key else {}, nodes, count
+                )
             _check_data_dir(place)
             founds = not nodes and _needs_founding(place / "data")
-            arguments = [f"--set={change}" for change in _changes(place, options, first=not nodes)]
+            changes = _changes(place, app, options, first=not nodes)
+            arguments = [f"--set={change}" for change in changes]
             config = str(place / "node.yaml")
             restarts[place] = shlex.join(["torpor", "start", "--config", config, *arguments])
+            if options.unconfined:  # `torpor start` would confine the node.
+                restarts[place] = "press Ctrl-C, and run `torpor up --unconfined` again"
             arguments += ["--found"] if founds else []
-            start = partial(spawned, place / "node.yaml", *arguments)
-            nodes.append(await stack.enter_async_context(start(data=place / "data", stderr=None)))
+            node = spawned(Path(config), *arguments, data=place / "data", stderr=None, start=start)
+            nodes.append(await stack.enter_async_context(node))
         await formed(nodes)
         access = await node_rpc(nodes[0], "gateway")
         key = options.key or key
         if options.as_json:
-            facts = {"url": access["url"], "key": key, "app": APP, "directory": str(directory)}
+            facts = {"url": access["url"], "key": key, "app": app, "directory": str(directory)}
             say(json.dumps(facts))
         else:
-            _print_access(directory, len(nodes), access, key, say, keeps_data=keeps_data)
+            _print_access(directory, len(nodes), access, app, key, say, keeps_data=keeps_data)
         await _until_all_ended(nodes, restarts, say)
 
 
@@ -166,7 +178,7 @@ def _needs_founding(data_dir: Path) -> bool:
     return False
 
 
-def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
+def _changes(place: Path, app: str, options: Options, *, first: bool) -> list[str]:
     """Return the settings that the options change for this run, in the syntax of ``--set``."""
     changes: list[str] = []
     if options.listen and first:
@@ -174,7 +186,7 @@ def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
         changes += [f"gateway.listen={options.listen}", "gateway.tls_by_proxy=true"]
     keys = load(place / "node.yaml").security.api_keys
     if options.key and (digest := digest_of(options.key)) not in (key.sha256 for key in keys):
-        changes.append(f"security.api_keys={API_KEYS.write((*keys, ApiKey(APP, digest)))}")
+        changes.append(f"security.api_keys={API_KEYS.write((*keys, ApiKey(app, digest)))}")
     return changes
 
 
@@ -217,6 +229,15 @@ def _api_key(directory: Path) -> str:
     return key
 
 
+def _application(directory: Path, key: str) -> str:
+    """Return the application to which the directory's ``key`` belongs, or the first key in its
+    settings if that one is gone. Up to version 0.6, a new directory got the application ``app``."""
+    settings = directory / "node1" / "node.yaml"
+    keys = load(settings).security.api_keys if settings.exists() else ()
+    applications = {api_key.sha256: api_key.application for api_key in keys}
+    return applications.get(digest_of(key)) or next(iter(applications.values()), APP)
+
+
 def _new_port_blocks(directory: Path, count: int, listen: str | None) -> Sequence[PortBlock | None]:
     """Return new port ranges for each node, or None for a node that already has its settings file.
     No range contains the port of the address ``listen``, which the gateway needs."""
@@ -229,17 +250,17 @@ def _new_port_blocks(directory: Path, count: int, listen: str | None) -> Sequenc
 
 
 def _write_node_settings(
-    place: Path, block: PortBlock, key: str, nodes: Sequence[SpawnedNode], count: int
+    place: Path, block: PortBlock, keys: dict[str, str], nodes: Sequence[SpawnedNode], count: int
 ) -> None:
     """Write ``node.yaml`` for a new node. The node will join the first of ``nodes``, which are
     already running, or found the cluster if there are none. ``count`` is the final number of
-    nodes."""
+    nodes, and ``keys`` has the application of each API key, by the key's digest."""
     peer_port, last = block.http
     gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peer_port + 1
     metrics = METRICS if not nodes and can_bind("127.0.0.1", METRICS) else peer_port + 2
     database_ports = PortBlock((peer_port + 3, last), block.raft)
     settings: dict[str, dict[str, Any]] = sections(
-        place, {digest_of(key): APP} if key else {}, log=place / "node.log", block=database_ports
+        place, keys, log=place / "node.log", block=database_ports
     )
     settings["node"]["listen_addresses"] = [f"/ip4/127.0.0.1/tcp/{peer_port}"]
     settings["gateway"]["listen"] = f"127.0.0.1:{gateway}"
@@ -264,6 +285,7 @@ def _print_access(
     directory: Path,
     count: int,
     access: dict[str, str],
+    app: str,
     key: str,
     say: Callable[[str], None],
     *,
@@ -278,7 +300,7 @@ def _print_access(
     url = access["url"]
     say("\nFor programs, and for `torpor sql` in another terminal:")
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
-    say(f"  torpor sql {APP}/first")
+    say(f"  torpor sql {app}/first")
     say(f"\nTry each request in a browser: {url}/docs")
     say(f"Browse your databases:         {url}/console/#key={access['key']}")
     afterwards = " The next `torpor up` continues with the same data." if keeps_data else ""

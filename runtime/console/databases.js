@@ -2,6 +2,7 @@
 // of one database. Neither page wakes a database.
 import { admin, allDatabases, database, useLoad, viewer } from "./api.js";
 import { visible } from "./grid.js";
+import { Examples } from "./keys.js";
 import {
   ago, Badge, Button, bytes, count, counted, Empty, Field, go, Icon, link, linkTo, List, Page, Pending, prompt, report, Search,
   sentence, since, span, Stats, toast, usePage,
@@ -39,7 +40,7 @@ async function create() {
   if (made) go(linkTo(made));
 }
 
-export function Databases() {
+export function Databases({ cluster }) {
   const all = useLoad(allDatabases, [], 3000);
   const [search, setSearch] = useState("");
   const [only, setOnly] = useState("");
@@ -88,7 +89,10 @@ export function Databases() {
             ? html`<${List} label="Databases" rows=${rows} columns=${columns} id=${(one) => one.incarnation ?? one.name} />`
             : sorted.length
               ? html`<${Empty} icon="Search" title="No database matches" />`
-              : html`<${Empty} icon="Database" title="No databases yet">Create one here, or from your application.<//>`}
+              : html`<${Empty} icon="Database" title="No databases yet" action=${html`
+                  <div class="examples"><${Examples} db=${database(viewer.app || "myapp", "first")} cluster=${cluster} creates /></div>`}>
+                  The first write creates a database. Set <code>TORPOR_KEY</code> to an application's API key, and run one of these.
+                <//>`}
         </div>`}
       ${viewer.manages && html`<${Dropped} onChange=${all.reload} />`}
     <//>`;

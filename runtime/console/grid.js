@@ -25,7 +25,8 @@ export function visible(text, lines = false) {
 }
 
 /** Returns the shortened form in which a grid shows a cell. */
-export function brief({ type, text, size, cut }) {
+export function brief({ type, text, size, cut, readable }) {
+  if (readable) return html`<small>${readable.type}</small> ${brief(readable)}`;
   if (type === "blob") return html`<small>${bytes(size)}</small> ${text.slice(0, 24)}${text.length > 24 && "…"}`;
   if (text === "") return html`<small>empty</small>`;
   return visible(text.slice(0, PREVIEW)) + (cut || text.length > PREVIEW ? "…" : "");
@@ -127,22 +128,23 @@ export function Result({ columns, rows: all, file, children }) {
 
 function Value({ column, first, chosen, follow, more }) {
   const [{ cell, error, loaded }, set] = useState({ cell: first });
+  const shown = cell.readable ?? cell;
   const load = () => more(SHOWN).then((cell) => set({ cell, loaded: true }), (error) => set({ cell, error }));
   const element = useRef();
   useLayoutEffect(() => {
     if (chosen) queueMicrotask(() => element.current.scrollIntoView({ block: "nearest" }));
-    if (chosen && cell.cut) load();
+    if (chosen && shown.cut) load();
   }, []);
-  const text = cell.type === "blob" ? cell.text : visible(cell.text.slice(0, SHOWN), true);
-  const partial = cell.cut || (cell.type === "text" && cell.text.length > SHOWN);
+  const text = shown.type === "blob" ? shown.text : visible(shown.text.slice(0, SHOWN), true);
+  const partial = shown.cut || (shown.type !== "blob" && shown.text.length > SHOWN);
   return html`
     <div ref=${element} class=${chosen ? "chosen" : ""}>
       <dt>
-        <b>${visible(column.name)}</b><small>${cell.type}${cell.size !== undefined && ` · ${bytes(cell.size)}`}</small>
-        ${column.refers && !partial && cell.type !== "null" && html`
+        <b>${visible(column.name)}</b><small>${shown.type}${cell.size !== undefined && ` · ${bytes(cell.size)}`}</small>
+        ${column.refers && !partial && !cell.cut && cell.type !== "null" && html`
           <${Button} kind="quiet" icon="ArrowRight" href=${follow(column, literal(cell))}>${visible(column.refers.table)}<//>`}
-        ${cell.cut && !loaded && html`<${Button} kind="quiet" onClick=${load}>Show more<//>`}
-        ${!cell.cut && cell.type !== "null" && html`<${Copy} text=${cell.text} label="Copy the value" />`}
+        ${shown.cut && !loaded && html`<${Button} kind="quiet" onClick=${load}>Show more<//>`}
+        ${!shown.cut && cell.type !== "null" && html`<${Copy} text=${shown.text} label="Copy the value" />`}
       </dt>
       <dd>
         <pre class=${cell.type}>${text}${partial && "…"}</pre>

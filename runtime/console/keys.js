@@ -75,7 +75,8 @@ export function Keys() {
 
 const CA_FILE = "torpor-ca.pem";
 
-export function Connect({ db, cluster }) {
+/** Shows programs that query the database `db`. With `creates` they write instead, which creates it. */
+export function Examples({ db, cluster, creates }) {
   const gateway = new URL("..", location).href.replace(/\/$/, "");
   // By default the gateway's certificate is from the cluster's own CA. Only an operator can read
   // the status that says whether it is, so the viewer can correct that assumption.
@@ -83,13 +84,26 @@ export function Connect({ db, cluster }) {
   const secure = location.protocol === "https:";
   const ownCa = secure && (choice ?? cluster?.data?.ca !== "");
   const withCa = (text) => (ownCa ? text : "");
+  const sql = creates ? "CREATE TABLE IF NOT EXISTS notes (text TEXT)" : "SELECT 1";
+  const call = `client.database("${db.name}").${creates ? "execute" : "query"}("${sql}")`;
   const examples = {
-    TypeScript: `${withCa(`// Run with NODE_EXTRA_CA_CERTS=${CA_FILE}\n`)}import { createClient } from "@libsql/client";\n\nconst db = createClient({\n  url: "${gateway}/db/${db.name}/",\n  authToken: process.env.TORPOR_KEY,\n});\nawait db.execute("SELECT 1");`,
-    Python: `${withCa(`# Run with SSL_CERT_FILE=${CA_FILE}\n`)}import os\nfrom torpor import Client\n\nwith Client("${db.app}", ["${gateway}"], os.environ["TORPOR_KEY"]) as client:\n    print(client.database("${db.name}").query("SELECT 1").scalar())`,
-    curl: `curl ${withCa(`--cacert ${CA_FILE} `)}${gateway}/v1/database/query \\\n  -H "Authorization: Bearer $TORPOR_KEY" \\\n  -d '{"database": "${db.name}", "sql": "SELECT 1"}'`,
-    Shell: `${withCa(`SSL_CERT_FILE=${CA_FILE} `)}torpor sql ${db.title} --url ${gateway}`,
+    TypeScript: `${withCa(`// Run with NODE_EXTRA_CA_CERTS=${CA_FILE}\n`)}import { createClient } from "@libsql/client";\n\nconst db = createClient({\n  url: "${gateway}/db/${db.name}/",\n  authToken: process.env.TORPOR_KEY,\n});\nawait db.execute("${sql}");`,
+    Python: `${withCa(`# Run with SSL_CERT_FILE=${CA_FILE}\n`)}import os\nfrom torpor import Client\n\nwith Client("${db.app}", ["${gateway}"], os.environ["TORPOR_KEY"]) as client:\n    ${creates ? call : `print(${call}.scalar())`}`,
+    curl: `curl ${withCa(`--cacert ${CA_FILE} `)}${gateway}/v1/database/${creates ? "sql" : "query"} \\\n  -H "Authorization: Bearer $TORPOR_KEY" \\\n  -d '{"database": "${db.name}", "sql": "${sql}"}'`,
+    Shell: `${withCa(`SSL_CERT_FILE=${CA_FILE} `)}torpor sql ${db.title} --url ${gateway}${creates ? ` -c "${sql}"` : ""}`,
   };
   const [chosen, choose] = useState("TypeScript");
+  return html`
+    <div class="tabs">${Object.keys(examples).map((name) => html`<button aria-current=${name === chosen} onClick=${() => choose(name)}>${name}</button>`)}</div>
+    <${Code} text=${examples[chosen]} />
+    ${secure && html`
+      <label class="row">
+        <input type="checkbox" checked=${ownCa} onChange=${(event) => chooseCa(event.target.checked)} />
+        <span>The gateway uses the cluster's own CA. Get its certificate with <code>${`torpor profile --ca > ${CA_FILE}`}</code></span>
+      </label>`}`;
+}
+
+export function Connect({ db, cluster }) {
   async function create() {
     const made = await prompt({
       title: `Create a token for ${db.title}`,
@@ -109,13 +123,7 @@ export function Connect({ db, cluster }) {
   return html`
     <${Page} title="Connect" about="Put a token or an API key into TORPOR_KEY. Any node's gateway answers for this database.">
       <section class="card padded">
-        <div class="tabs">${Object.keys(examples).map((name) => html`<button aria-current=${name === chosen} onClick=${() => choose(name)}>${name}</button>`)}</div>
-        <${Code} text=${examples[chosen]} />
-        ${secure && html`
-          <label class="row">
-            <input type="checkbox" checked=${ownCa} onChange=${(event) => chooseCa(event.target.checked)} />
-            <span>The gateway uses the cluster's own CA. Get its certificate with <code>${`torpor profile --ca > ${CA_FILE}`}</code></span>
-          </label>`}
+        <${Examples} db=${db} cluster=${cluster} />
       </section>
       ${viewer.admin && html`
         <section class="card setting">

@@ -1,15 +1,19 @@
 // Builds the SQL that the console sends, and converts the values in the responses. To prevent SQL
 // injection, a name gets into a statement only through `quoted`, and a value only as an argument.
+import { TRAILER, VECTOR_TYPE, vectorCell } from "./vectors.js";
 import { LosslessNumber } from "./vendor/core.js";
 
 export const PREVIEW = 256; // A page of a table fetches at most this many bytes of each value.
 // Counting a table's rows stops at this number, so that a large table opens at once.
 export const COUNTED = 100_000;
+const MOST_JSONB = 1 << 20; // A larger blob is shown in hex, because its text might exhaust the sandbox's memory.
 
 export const quoted = (name) => `"${name.replaceAll('"', '""')}"`;
 
 // Values. A cell is a value prepared for display: {type, text}. A text or a blob may also have
 // `size` in bytes, and `cut`, which is true if `text` is only the beginning of the value.
+// A blob in a table that is JSONB or a vector also has `readable`, a cell with its text form. That is
+// only for display: editing and filters use the blob.
 
 const fromHex = (hex) => Uint8Array.from(hex.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 const fromBase64 = (text) => Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
@@ -73,19 +77,32 @@ export function combined(results) {
 }
 
 /**
- * Returns an SQL expression that selects at most `most` bytes of a value. A text or a blob becomes
- * "type size hex", because one text that is not UTF-8 would otherwise fail the whole query.
+ * Returns an SQL expression that selects at most `most` bytes of a column's value. A text or a blob
+ * becomes "type size hex hex", because one text that is not UTF-8 would otherwise fail the whole
+ * query. The last part is the trailer of what may be a vector, or else the text of JSONB, with one
+ * more byte to show whether it goes on.
  */
-const bounded = (value, most) =>
-  `iif(typeof(${value}) IN ('text','blob'), printf('%s %d %s', typeof(${value}), octet_length(${value}), ` +
-  `hex(substr(CAST(${value} AS BLOB), 1, ${most}))), ${value})`;
+function bounded(value, column, most) {
+  // Many short blobs happen to be a JSONB number or string. So only arrays and objects count, whose
+  // first byte ends in B or C, and SQLite checks all their bytes.
+  const isJsonb = `typeof(${value}) = 'blob' AND length(${value}) <= ${MOST_JSONB} AND hex(substr(${value}, 1, 1)) GLOB '?[BC]' AND json_valid(${value}, 8)`;
+  const last = VECTOR_TYPE.test(column.type)
+    ? `substr(CAST(${value} AS BLOB), -${TRAILER})`
+    : `iif(${isJsonb}, substr(CAST(json(${value}) AS BLOB), 1, ${most + 1}), NULL)`;
+  return `iif(typeof(${value}) IN ('text','blob'), printf('%s %d %s %s', typeof(${value}), octet_length(${value}), ` +
+    `hex(substr(CAST(${value} AS BLOB), 1, ${most})), hex(${last})), ${value})`;
+}
 
 /** Converts a value that was selected with `bounded` to a cell. */
-function boundedCell(value) {
+function boundedCell(value, column, most) {
   if (typeof value !== "string") return cell(value);
-  const [type, size, hex] = value.split(" ");
+  const [type, size, hex, last] = value.split(" ");
   const cut = hex.length / 2 < size;
-  return { type, size: +size, cut, text: type === "blob" ? hex.toLowerCase() : decoded(fromHex(hex), { stream: cut }) };
+  if (type === "text") return { type, size: +size, cut, text: decoded(fromHex(hex), { stream: cut }) };
+  const blob = { type, size: +size, cut, text: hex.toLowerCase() };
+  if (VECTOR_TYPE.test(column.type)) return { ...blob, readable: vectorCell(column.type, +size, fromHex(hex), fromHex(last)) };
+  const goesOn = last.length / 2 > most;
+  return last ? { ...blob, readable: { type: "jsonb", cut: goesOn, text: decoded(fromHex(last), { stream: goesOn }) } } : blob;
 }
 
 // The schema. Names are read as blobs, because one name that is not UTF-8 would fail the whole
@@ -212,10 +229,10 @@ export function selection(db, table, columns, filters, sort, descending) {
   const order = terms.length ? `ORDER BY ${terms.join(", ")}` : "";
 
   async function rows(offset, limit, signal, most = () => PREVIEW) {
-    const values = columns.map(({ name }, at) => bounded(of(name), most(at)));
+    const values = columns.map((one, at) => bounded(of(one.name), one, most(at)));
     const selected = [...values, ...(rowid ? [of(rowid)] : [])].join(", ");
     const found = await db.read(`SELECT ${selected} ${source} ${order} LIMIT ? OFFSET ?`, [...args, limit, offset], signal);
-    return found.rows.map((raw) => Object.assign(raw.slice(0, columns.length).map(boundedCell), { raw }));
+    return found.rows.map((raw) => Object.assign(columns.map((one, at) => boundedCell(raw[at], one, most(at))), { raw }));
   }
 
   /**
@@ -226,7 +243,7 @@ export function selection(db, table, columns, filters, sort, descending) {
     const exact = (value) => (/^-?9e999$/.test(value?.value) ? { real: value.value.replace("9e999", "Infinity") } : value);
     const keyed = key.map((name) => columns.findIndex((one) => one.name === name));
     const keys = rowid ? [row.raw.at(-1)] : keyed.map((at) => argument(literal(row[at]), { type: "" }));
-    const terms = [...key.map(of), ...columns.map(({ name }) => bounded(of(name), PREVIEW))];
+    const terms = [...key.map(of), ...columns.map((one) => bounded(of(one.name), one, PREVIEW))];
     const seen = [...keys, ...row.raw.slice(0, columns.length).map(exact)];
     const done = await db.run(`${statement} WHERE (${terms.join(", ")}) IS (${seen.map(() => "?").join(", ")})`, [...values, ...seen]);
     if (done.rows_affected.value === "0") throw new Error("The row has changed meanwhile, so nothing was written. Refresh the table.");

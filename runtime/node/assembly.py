@@ -40,6 +40,7 @@ from protocol.wire.records import Record
 from protocol.workers import WorkerLeft
 from runtime import __version__
 from runtime.common.channel.frames import FromWorker, NewLeader
+from runtime.common.confinement import unconfined
 from runtime.common.confinement.limits import shortfall
 from runtime.common.machine import clock, cores, randomness, uploads
 from runtime.common.machine.directories import Directories
@@ -173,11 +174,14 @@ class Parts:
 
 
 def confinement_problems() -> list[Finding]:
-    """Return a warning if this kernel lacks a feature that the sandboxes use."""
-    if not (unconfined := shortfall()):
+    """Return a warning if this kernel lacks a feature that the sandboxes use, or if the user has
+    switched the confinement off."""
+    if not (missing := shortfall()):
         return []
     summary = "This kernel cannot fully confine the sandboxes"
-    detail = f"If a tenant exploits a bug in SQLite, then {unconfined}."
+    if unconfined.CHOSEN:
+        summary = "This node runs with --unconfined, which is only for development"
+    detail = f"If a tenant exploits a bug in SQLite, then {missing}."
     return [Finding("warning", "unconfined", summary, detail)]
 
 

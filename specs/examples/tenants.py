@@ -17,7 +17,7 @@ from pathlib import Path
 
 from torpor import Client, Database, Unavailable
 
-APP = "app"
+APP = os.environ.get("TORPOR_APP", "myapp")
 AMOUNTS = (1900, 4900, 9900)
 MIGRATIONS = {
     1: """CREATE TABLE invoices (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import fcntl
+import json
 import os
 import shlex
 import signal
@@ -20,18 +20,26 @@ from runtime.cli.spawned.node import children
 from runtime.common.settings.load import load
 from runtime.node.network import identity
 from runtime.node.store import FILE, Store
-from tests.ports import free_port
+from tests.ports import default_ports, free_port
 from torpor import Client
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
+DENYING = """
+import errno, os, sys, seccompy
+rules = seccompy.Filter(seccompy.Action.ALLOW)
+rules.errno("seccomp", getattr(errno, sys.argv[1]))
+rules.load()
+os.execv(sys.argv[2], sys.argv[2:])
+"""
+REJECTING_SECCOMP = [sys.executable, "-c", DENYING, "EINVAL"]
+"""Runs a command on a machine that seems to have seccomp, but rejects every filter."""
+WITHOUT_SECCOMP = [sys.executable, "-c", DENYING, "ENOSYS"]
 pytestmark = pytest.mark.real
 
 
 @pytest.fixture(autouse=True)
 def _one_at_a_time() -> Iterator[None]:
-    """Two of these commands would both choose port 8080, also if one is between its runs."""
-    with Path(__file__).open("rb") as shared:
-        fcntl.flock(shared, fcntl.LOCK_EX)
+    with default_ports():
         yield
 
 
@@ -55,7 +63,7 @@ def running(directory: Path, *arguments: str) -> Iterator[dict[str, str]]:
 def up(directory: Path, *arguments: str) -> Iterator[Client]:
     with (
         running(directory, *arguments) as words,
-        Client("app", [words["TORPOR_URL"]], words["TORPOR_KEY"]) as client,
+        Client("myapp", [words["TORPOR_URL"]], words["TORPOR_KEY"]) as client,
     ):
         yield client
 
@@ -202,3 +210,75 @@ def test_torpor_up_rejects_a_copied_or_unusable_directory_with_a_one_line_error(
     assert "moved or copied" in error_of_command("up", "--dir", tmp_path / "copy")
     assert not (tmp_path / "original").exists()
     assert "Not a directory" in error_of_command("up", "--dir", settings / "below")
+
+
+@contextmanager
+def serving(*command: str | Path, **options: Any) -> Iterator[dict[str, str]]:
+    """Run a command line of ``torpor up`` until the block ends, and yield what ``--json`` prints."""
+    with subprocess.Popen([*command, "--json"], stdout=subprocess.PIPE, **options) as process:
+        try:
+            assert process.stdout is not None
+            yield json.loads(process.stdout.readline())
+        finally:
+            process.terminate()
+
+
+def create_table(facts: dict[str, str]) -> None:
+    with Client(facts["app"], [facts["url"]], facts["key"]) as client:
+        client.database("first").execute("CREATE TABLE t (a)")
+
+
+def status(directory: Path) -> str:
+    command = [*TORPOR, "--data-dir", directory / "node1" / "data", "status"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+def test_only_torpor_up_unconfined_runs_on_a_machine_that_rejects_seccomp_filters(
+    tmp_path: Path,
+) -> None:
+    def error(*arguments: str | Path) -> str:
+        command = [*REJECTING_SECCOMP, *TORPOR, *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=120)
+        assert done.returncode != 0
+        return done.stderr
+
+    assert "`torpor up --unconfined`" in error("up", "--dir", tmp_path)
+    log = tmp_path / "node1" / "node.log"
+    log.unlink()
+    with serving(*REJECTING_SECCOMP, *TORPOR, "up", "--dir", tmp_path, "--unconfined") as facts:
+        create_table(facts)
+        assert "This node runs with --unconfined" in status(tmp_path)
+    assert "Raft relay failed" not in log.read_text()
+    # The flag has left nothing in the directory that would switch off the confinement.
+    assert "rejects the confinement" in error("start", "--config", tmp_path / "node1/node.yaml")
+    for name in ("start", "init", "join"):
+        assert "No such option" in error(name, "--unconfined")
+
+
+def test_node_on_a_kernel_without_seccomp_needs_no_flag_and_warns(tmp_path: Path) -> None:
+    with serving(*WITHOUT_SECCOMP, *TORPOR, "up", "--dir", tmp_path) as facts:
+        create_table(facts)
+        assert "This kernel cannot fully confine the sandboxes" in status(tmp_path)
+
+
+def test_directory_of_an_earlier_release_keeps_its_application(tmp_path: Path) -> None:
+    with up(tmp_path):
+        pass
+    settings = tmp_path / "node1" / "node.yaml"
+    settings.write_text(settings.read_text().replace('"myapp"', '"app"'))
+    with serving(*TORPOR, "up", "--dir", tmp_path, "--key", "given") as facts:
+        assert (facts["app"], facts["key"]) == ("app", "given")
+        create_table(facts)
+
+
+def test_project_with_packages_named_like_those_of_the_server_runs_torpor(tmp_path: Path) -> None:
+    for name in ("protocol", "runtime", "sim"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "__init__.py").write_text("raise SystemExit('of the project')")
+    project: dict[str, Any] = {"cwd": tmp_path, "env": os.environ | {"PYTHONPATH": str(tmp_path)}}
+    module = [sys.executable, "-m", "torpor"]
+    with serving(*module, "up", "--fresh", **project) as facts:
+        create_table(facts)
+    for torpor in (TORPOR, module):
+        assert b"is valid" in subprocess.check_output([*torpor, "start", "--check"], **project)
+        assert b"--nodes" in subprocess.check_output([*torpor, "plan", "--help"], **project)

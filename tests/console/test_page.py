@@ -470,6 +470,67 @@ def test_rows_are_added_edited_and_deleted_in_the_grid_unless_they_have_changed(
         expect(page.locator(".grid td")).to_have_class(["text", "text"])
 
 
+def test_grid_shows_jsonb_and_vectors_as_text_and_other_blobs_in_hex(
+    browser: Browser, site: Site
+) -> None:
+    formats = ("32", "64", "16", "b16", "8", "1bit")
+    long = list(range(1536))
+    site.execute(
+        "blobs",
+        f"""CREATE TABLE a (name, value);
+        INSERT INTO a VALUES ('object', jsonb('{{"é": [1, null]}}')), ('long', jsonb('{long}')),
+          ('scalar', x'00'), ('broken', x'2b1378'), ('undeclared', vector('[1]')), ('text', '[1]');
+        CREATE TABLE b ({", ".join(f"v{kind} F{kind}_BLOB(2)" for kind in formats)});
+        INSERT INTO b VALUES ({", ".join(f"vector{kind}('[-127.5, 127.5]')" for kind in formats)}),
+          (x'00', zeroblob(17), zeroblob(5), '[1]', zeroblob(15), zeroblob(3));
+        CREATE TABLE c (v FLOAT32(1536)); INSERT INTO c VALUES (vector('{long}'))""",
+    )
+    whole = str(long).replace(" ", "")
+    with console(browser, site.url, site.key("write")) as page:
+        visit(page, f"/db/{APP}/blobs/tables")
+        values = ['jsonb {"é":[1,null]}', f"jsonb {whole[:256]}…"]
+        values += ["1 B 00", "3 B 2b1378", "4 B 0000803f", "[1]"]
+        expect_column(page, 2, values)
+        page.locator(".grid td", has_text="object").dblclick()
+        press(page, "Edit")
+        expect(page.get_by_label("value")).to_have_value(re.compile("^x'[0-9a-f]+'$"))
+        page.get_by_label("name", exact=True).fill("edited")
+        press(page, "Save")
+        expect(page.locator(".grid td").first).to_have_text("edited")
+        expect_column(page, 2, values)
+
+        page.get_by_role("link", name="b", exact=True).click()
+        vectors = [*["vector [-127.5,127.5]"] * 5, "vector [-1,1]"]
+        others = ["1 B 00", "17 B 00", "5 B 00", "[1]", "15 B 00", "3 B 00"]
+        expect(page.locator(".grid td")).to_contain_text([*vectors, *others])
+
+        site.hibernate("blobs")
+        page.get_by_role("link", name="c", exact=True).click()
+        page.locator(".grid td", has_text="vector [0,1,2,").dblclick()
+        expect(page.locator("dialog pre")).to_have_text(whole)
+
+
+def test_programs_that_the_empty_console_shows_create_a_database(
+    browser: Browser, site: Site, tmp_path: Path
+) -> None:
+    here = project(tmp_path, site.cluster[0])
+    right_edge = "(it) => it.getBoundingClientRect().right"
+    for language, file, runner in (
+        ("Shell", "first.sh", "sh"),
+        ("curl", "first.sh", "sh"),
+        ("TypeScript", "first.ts", "node"),
+        ("Python", "first.py", "python"),
+    ):
+        key = site.key("admin", app=language.lower())
+        with console(browser, site.url, key, **PHONE) as page:
+            press(page, language)
+            expect(page.locator(".examples [aria-current=true]")).to_have_text(language)
+            assert page.locator(".examples").evaluate(right_edge) < 360
+            (tmp_path / file).write_text(page.locator(".examples pre").inner_text())
+            here.run(f"{runner} {file}", TORPOR_KEY=key)
+            expect(page.get_by_role("link", name="first")).to_be_visible()
+
+
 def test_query_across_tenants_names_those_that_fail_and_its_result_is_downloaded(
     browser: Browser, site: Site
 ) -> None:

@@ -24,6 +24,9 @@ EXAMPLES: Final = {
     "specs/guide/libsql-clients.md": (
         "TypeScript and Drizzle",
         "Prisma",
+        "Better Auth",
+        "Payload",
+        "Mastra",
         "Go",
         "Python with libsql",
     ),
@@ -49,6 +52,8 @@ BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
 EXTRACT_PAGE: Final = "specs/guide/extract.md"
 """This page's commands need a stopped node and a bucket, so
 ``tests/node/history/bucket/test_extract.py`` runs them."""
+FIRST_PAGE: Final = "specs/guide/getting-started.md"
+"""``tests/docs/test_getting_started.py`` pastes this page's commands into one shell."""
 MACHINES_PAGE: Final = "specs/guide/three-machines.md"
 """This page's commands need four machines, which ``tests/wheels/hosts.py`` provides."""
 

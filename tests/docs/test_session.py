@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.spawned.cluster import formed
-from tests.docs.blocks import BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE, Block, blocks
+from tests.docs.blocks import BUCKET_PAGE, EXTRACT_PAGE, FIRST_PAGE, MACHINES_PAGE, Block, blocks
 from tests.docs.machines import end, machines
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -18,23 +18,12 @@ STARTS = """\
 make run     # try it
 make test    # check it: a few minutes, with smoke tests on three real nodes
 """
-INSTALLS = """\
-make dist
-python3 -m venv ~/.venvs/torpor && . ~/.venvs/torpor/bin/activate
-pip install -c dist/constraints.txt dist/*.whl
-torpor up
-"""
-IN_DOCKER = """\
-docker build --platform linux/amd64 -t localhost/torpor -f configs/install/Containerfile dist
-export TORPOR_URL=http://127.0.0.1:8080 TORPOR_KEY=development
-docker run --init --platform linux/amd64 -p 127.0.0.1:8080:8080 -e TORPOR_KEY localhost/torpor
-"""
+IN_DOCKER = "docker compose -f configs/install/try.yaml up\n"
 NOT_HERE = {
     IN_DOCKER: "no engine runs here, so tests/wheels/test_wheels.py runs the image's commands",
     STARTS: "tests/cli/demo/test_demo.py runs the first, and CI the second",
-    INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
-ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE)
+ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, FIRST_PAGE, MACHINES_PAGE)
 FOUNDS = "torpor init"
 JOINS = "torpor join"
 CREATES_KEY = "torpor key create --app myapp --scope"

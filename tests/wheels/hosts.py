@@ -217,8 +217,8 @@ def compose(root: Path) -> None:
         r"^#   (.+)$", text, re.MULTILINE
     )
     build = services["db1"]["build"]
-    assert (ROOT / "configs/install" / build["context"]).resolve() == ROOT / "dist"
-    assert Path(os.path.normpath(ROOT / "dist" / build["dockerfile"])).exists()
+    assert (ROOT / "configs/install" / build["context"]).resolve() == ROOT
+    assert (ROOT / build["dockerfile"]).exists()
     addresses = {name: f"172.28.94.{n}" for n, name in enumerate(services, 11)}
     names = root / "hosts"
     names.write_text("127.0.0.1 localhost\n" + "".join(f"{a} {n}\n" for n, a in addresses.items()))

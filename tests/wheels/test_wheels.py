@@ -44,7 +44,7 @@ import sys
 from runtime import OWNER
 from torpor import Client, dbapi
 assert OWNER == "the project"
-with Client("app", [sys.argv[1]], sys.argv[2]) as client:
+with Client("myapp", [sys.argv[1]], sys.argv[2]) as client:
     client.database("first").execute("CREATE TABLE t AS SELECT 'a row' AS a")
     print(client.database("first").query("SELECT a FROM t").scalar())
 """
@@ -131,9 +131,9 @@ def as_a_container(root: Path) -> None:
     with serving(command, "export", **inside | {"env": inside["env"] | {"TORPOR_KEY": "given"}}):
         # A published port arrives at another address than 127.0.0.1.
         assert first_row(root, f"http://127.0.0.2:{port}", "given") == "a row"
-        assert "app/first" in run("torpor", "databases", **inside)
+        assert "myapp/first" in run("torpor", "databases", **inside)
     assert Path(*instructions(root, "VOLUME"), "key").exists()
-    run("torpor", "inspect", "app/first", "--html", root / "first.html", **inside)
+    run("torpor", "inspect", "myapp/first", "--html", root / "first.html", **inside)
     assert "database created" in (root / "first.html").read_text()
     assert "This fits." in run("torpor", "plan", "--nodes=1", "--queries=0", **inside)
 
@@ -145,7 +145,7 @@ def as_a_service(root: Path) -> None:
     unit.read(file)
     start, reload = (shlex.split(unit["Service"][name]) for name in ("ExecStart", "ExecReload"))
     key, digest = new_key()
-    its = sections(Path(), {digest: "app"})
+    its = sections(Path(), {digest: "myapp"})
     its["node"] |= {"join_listen": "127.0.0.1:0", "advertise_host": "127.0.0.1"}
     its["gateway"]["internal_listen"] = "127.0.0.1:0"
     changes = [
@@ -287,9 +287,18 @@ def test_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
 
 
 @pytest.mark.long
-def test_R66_pip_installs_the_wheels_with_the_commands_of_the_container_file(root: Path) -> None:
+def test_R66_the_commands_of_the_container_file_build_and_install_the_wheels(root: Path) -> None:
+    shutil.rmtree(root / "opt/dist")
+    admitted = re.findall(r"^!(.+)$", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    for command in instructions(root, "RUN"):
-        if not command.startswith("useradd"):
-            run("sh", "-ec", command, env=os.environ | {"PATH": path}, cwd=root)
+    for line in below(root, "Containerfile").splitlines():
+        match line.split():
+            case ["COPY", ".", target]:
+                Path(target).mkdir()
+                run("cp", "-r", *admitted, target, cwd=REPOSITORY)
+            case ["COPY", "--from=wheels", source, target]:
+                shutil.copytree(source, target)
+            case ["RUN", program, *_] if program not in ("apt-get", "useradd"):
+                command = line.removeprefix("RUN ")
+                run("sh", "-ec", command, env=os.environ | {"PATH": path}, cwd=root)
     as_a_container(root)

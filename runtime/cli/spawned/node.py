@@ -26,7 +26,8 @@ from runtime.common.machine.ports import Range, can_bind
 from runtime.common.settings.node_names import name_of
 from runtime.node.life import STATUS
 
-START_TIMEOUT: Final = 30.0
+START_TIMEOUT: Final = 120.0
+"""Seconds within which a node has to serve. Under an emulator that can take more than 30."""
 STOP_TIMEOUT: Final = 30.0
 """Seconds from SIGTERM until a node is killed. This is twice the time within which a node promises
 to shut down."""
@@ -243,12 +244,13 @@ async def command(
     *,
     inside: Sequence[str] = (),
     python: str | Path = sys.executable,
+    python_options: Sequence[str] = (),
 ) -> trio.Process:
     """Start ``python -m runtime.node``, and return its process. ``inside`` is a command that is put
     in front and executes it, such as nsenter. ``python`` may be the interpreter of an environment
     in which another release is installed."""
     return await trio.lowlevel.open_process(
-        [*inside, python, "-P", "-m", "runtime.node", *arguments],
+        [*inside, python, *python_options, "-P", "-m", "runtime.node", *arguments],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=stderr,

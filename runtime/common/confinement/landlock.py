@@ -20,6 +20,8 @@ from typing import Final
 
 from attrs import frozen
 
+from runtime.common.confinement import unconfined
+
 LEAST: Final = 2
 """The oldest usable version of Landlock's interface. ABI 1 forbids every rename between
 directories, which rqlited needs for its snapshots."""
@@ -75,7 +77,9 @@ class Confinement:
 
 def abi() -> int:
     """Return the version of the kernel's Landlock interface, or 0 if Landlock is not built in or is
-    switched off."""
+    switched off, or if the user has chosen to run unconfined."""
+    if unconfined.CHOSEN:
+        return 0
     return max(
         0, _libc.syscall(ctypes.c_long(_CREATE), None, ctypes.c_size_t(0), ctypes.c_uint(_VERSION))
     )

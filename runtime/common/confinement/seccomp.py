@@ -17,6 +17,8 @@ from typing import Final, NamedTuple
 
 import seccompy
 
+from runtime.common.confinement import unconfined
+
 
 class Only(NamedTuple):
     """A system call that is allowed only if its argument at the index ``argument`` equals
@@ -64,11 +66,12 @@ def _probe() -> bool:
 
 
 # The library's first call runs ldconfig, which a process under Landlock could not do any more.
-_AVAILABLE: Final = _probe()
+_AVAILABLE: Final = not unconfined.CHOSEN and _probe()
 
 
 def available() -> bool:
-    """Whether the kernel has seccomp filters, and the machine is x86-64 or aarch64."""
+    """Whether the kernel has seccomp filters, the machine is x86-64 or aarch64, and the user has
+    not chosen to run unconfined."""
     return _AVAILABLE
 
 

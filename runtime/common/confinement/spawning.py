@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import sys
 from typing import Final
 
+from runtime.common.confinement import unconfined
 from runtime.common.machine import priority
 from runtime.common.machine.loading import same_release
 
@@ -54,7 +54,7 @@ def spawn(
     with theirs:
         try:
             process = subprocess.Popen(
-                [sys.executable, "-m", module, *arguments],
+                [*unconfined.PYTHON, "-m", module, *arguments],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=None if forks else stderr,

@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from attrs import frozen
 
-from runtime.common.confinement import confined_start, landlock
+from runtime.common.confinement import confined_start, landlock, unconfined
 from runtime.common.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.common.machine.directories import ReplicaFiles
 from runtime.node.rqlited.binary import Binary
@@ -61,6 +61,8 @@ def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
     """Decide from the setting ``rqlite.confine`` and the kernel's abilities whether rqlited will be
     confined. This runs the binary once under confinement, because one that needs libraries from
     elsewhere would otherwise fail at each start. Raises :class:`CannotConfine`."""
+    if unconfined.CHOSEN:
+        return ConfinementStatus(False, "not confined: torpor up --unconfined")
     if wanted == "off":
         return ConfinementStatus(False, "not confined: rqlite.confine is off")
     version = landlock.abi()

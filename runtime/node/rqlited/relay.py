@@ -17,7 +17,6 @@ from __future__ import annotations
 import json
 import socket
 import subprocess
-import sys
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import Final
@@ -25,6 +24,7 @@ from typing import Final
 import structlog
 import trio
 
+from runtime.common.confinement import unconfined
 from runtime.common.machine.ports import Range
 from runtime.node.rqlited import relay_server
 from runtime.node.rqlited.relay_server import Route
@@ -87,7 +87,7 @@ class Relay:
             arguments = map(str, (self._listener.fileno(), *self._backends))
             with relay_end:
                 process = await trio.lowlevel.open_process(
-                    [sys.executable, "-I", "-m", relay_server.__name__, *arguments],
+                    [*unconfined.PYTHON, "-I", "-m", relay_server.__name__, *arguments],
                     stdin=relay_end.fileno(),
                     stdout=subprocess.DEVNULL,
                     pass_fds=(self._listener.fileno(),),

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import socket
 import subprocess
-import sys
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -22,6 +21,7 @@ from attrs import define, field
 
 from protocol.workers import SealedAck
 from runtime.common.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
+from runtime.common.confinement import unconfined
 from runtime.common.machine import timeouts
 from runtime.common.machine.loading import same_release
 from runtime.common.machine.sockets import PromptStream
@@ -176,7 +176,7 @@ async def start(
     try:
         inherited = {"channel": theirs, **sockets}
         fds = [sock.fileno() for sock in inherited.values()]
-        command = [sys.executable, "-m", "runtime.gateway.worker"]
+        command = [*unconfined.PYTHON, "-m", "runtime.gateway.worker"]
         for name, fd in zip(inherited, fds, strict=True):
             command += [f"--{name}", str(fd)]
         process = await trio.lowlevel.open_process(

@@ -61,7 +61,8 @@ from runtime.common.channel.frames import (
     pack,
 )
 from runtime.common.channel.worker_config import WorkerConfig
-from runtime.common.machine import timeouts
+from runtime.common.confinement import trial
+from runtime.common.machine import threads, timeouts
 from runtime.common.machine.clock import Estimate
 from runtime.common.machine.quota import AppLimits, Full
 from runtime.common.requests.problems import ApiError
@@ -272,6 +273,11 @@ class GatewayHost:
         try:
             await self.submit(SYSTEM_APP, PROBE, b"", STARTUP_S)
         except ApiError as problem:
+            if rejection := await threads.run(trial.rejection):
+                raise GatewayFailed(
+                    f"this machine rejects the confinement of SQL ({rejection}), as an emulator "
+                    "may. For development only, `torpor up --unconfined` runs without it"
+                ) from None
             raise GatewayFailed(
                 f"the gateway cannot run SQL ({problem.detail}): see the node's log"
             ) from None

@@ -1,7 +1,7 @@
 import os
 
 HOST = os.environ["TORPOR_URL"].removeprefix("http://")
-APP = os.environ.get("TORPOR_APP", "app")  # `torpor up` calls its application "app".
+APP = os.environ.get("TORPOR_APP", "myapp")  # the application of `torpor up`
 
 DATABASES = {
     "default": {

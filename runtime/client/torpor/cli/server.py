@@ -3,7 +3,9 @@ installed."""
 
 from __future__ import annotations
 
+import os
 import sys
+from pathlib import Path
 from typing import Any, Final
 
 from torpor.cli.errors import Unusable
@@ -23,6 +25,10 @@ def load(name: str, needed_by: str) -> Any:
         # `torpor.cli.main.run` blocks the import of trio with a None, but the server needs trio.
         if not sys.modules.get("trio", sys):
             del sys.modules["trio"]
+        # A project's own package `runtime` would hide the server's, if `python -m torpor` or
+        # PYTHONPATH has put the project first. So move the server's folder to the front.
+        file = entry_point.module.replace(".", "/") + ".py"
+        sys.path.sort(key=lambda folder: not os.access(Path(folder, file), os.R_OK))
         return entry_point.load()
     raise Unusable(
         f"torpor {needed_by} needs the server, and only the client is installed: on Linux, install "
