@@ -15,7 +15,7 @@ from tests.docs.machines import end, machines
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 STARTS = """\
-make run     # try it
+make run     # try it: three temporary nodes
 make test    # check it: a few minutes, with smoke tests on three real nodes
 """
 IN_DOCKER = "docker compose -f configs/install/try.yaml up\n"

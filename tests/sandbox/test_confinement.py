@@ -271,6 +271,7 @@ def test_every_program_that_confines_itself_is_attacked() -> None:
         if any(call in file.read_text() for call in confining)
         and '__name__ == "__main__"' in file.read_text()
     }
+    callers.remove("runtime.common.confinement.trial")  # It reads no input.
     attacked = {program for programs in KINDS.values() for program in programs}
     assert {name for name in callers if not name.startswith("runtime.node.rqlited.")} == attacked
 
