@@ -44,7 +44,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow newest-python test-newest test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help:
 	@sed -n -e 's/^##@ /\n/p' -e 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 26
@@ -137,7 +137,7 @@ mutants: dev ## Put random mistakes into the engine and the runtime, and print t
 
 ##@ Real nodes under faults and load (most need root)
 
-long: dev test-tools django-tests ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 110 minutes on a slow machine)
+long: dev test-tools django-tests application-tools ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, Better Auth, Payload and Mastra, sick nodes, chaos (about 110 minutes on a slow machine)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"
@@ -248,3 +248,6 @@ test-tools: $(VENV)/.dev disk-tools
 
 django-tests: $(UV)
 	@configs/tools/django-tests.sh $(VENV)
+
+application-tools: test-tools
+	@configs/tools/application-tools.sh $(VENV)

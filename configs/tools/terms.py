@@ -61,6 +61,7 @@ SKIPPED: Final = (
     "configs/console/package-lock.json",
     "runtime/console/vendor/",
     "specs/examples/package-lock.json",
+    "specs/examples/applications/package-lock.json",
     "specs/examples/go/go.sum",
 )
 
