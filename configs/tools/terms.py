@@ -44,6 +44,7 @@ ALLOWED: Final = (
     # Names in structlog and SQLAlchemy, and a term of queueing theory.
     r"structlog\.[\w.]+",
     r"\bprocessors=",
+    r"\bcontext_processors\b",
     r"\b(bind|result|literal)_processor\b",
     r"generalized processor sharing",
     r" -vet=off\b",  # a flag of `go test`
