@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 import trio
 
+from tests.client.faults import Network
 from tests.client.users import users
-from torpor import Client, MayHaveCommitted, Timeout, TorporError, dbapi
-from torpor.calls import Call, session_step
+from torpor import MayHaveCommitted, Timeout, dbapi
 from torpor.dbapi import Connection
 from torpor.dbapi_errors import translated
 from torpor.dsn import Dsn, parse_dsn
@@ -27,28 +27,6 @@ from torpor.sql_text import Kind, split
 COUNT = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ?) SELECT x FROM c"
 ADD = "UPDATE t SET n = n + 1"
 READ = "SELECT n FROM t"
-
-
-class Network(Client):
-    """A client whose answers can be lost, and whose session can expire at once."""
-
-    lose: TorporError | None = None
-    """Raised in place of the next answer."""
-    _last: Any = None
-
-    def request(self, call: Call[Any], timeout: float | None = None) -> Any:
-        answer = super().request(call, timeout)
-        self._last = answer
-        error, self.lose = self.lose, None
-        if error is not None:
-            raise error
-        return answer
-
-    def expire(self) -> None:
-        answer = self._last
-        assert answer.session is not None
-        given = {"state": answer.state, "session": answer.session, "number": 1 << 50}
-        super().request(session_step("users", [], **given, consistency=None, close=True))
 
 
 class Connections(ExitStack):

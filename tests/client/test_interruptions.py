@@ -10,13 +10,11 @@ import re
 import select
 import signal
 import socket
-import sys
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import anyio
@@ -25,6 +23,7 @@ from sqlalchemy import create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import torpor
+from tests.client.faults import Injection, TimeLimitError
 from tests.client.shop import Shop
 from torpor import AsyncClient, Client, Conflict, calls, dbapi
 from torpor.errors import Problem
@@ -36,48 +35,6 @@ pytestmark = [
 ]
 
 INSERT = "INSERT INTO t VALUES (?, ?)"
-PACKAGE = str(Path(torpor.__file__).parent)
-
-
-class TimeLimitError(TimeoutError):
-    """What the handler of an alarm raises. It is an OSError, as are the failures of sockets."""
-
-
-class Injection:
-    """Raises :class:`TimeLimitError` at one point in the client's code, within a ``with`` block.
-
-    The points are all lines, or else the places where Python runs signal handlers: the start of a
-    function, and the return of a C function. With ``only``, they are those of one function."""
-
-    def __init__(self, point: int, *, lines: bool, only: str = "") -> None:
-        self.place = ""
-        self._remaining = point
-        self._only = only
-        self._events = ("line",) if lines else ("call", "c_return")
-        self._install = sys.settrace if lines else sys.setprofile
-
-    def _trace(self, frame: types.FrameType, event: str, _argument: object) -> Any:
-        code = frame.f_code
-        # A generator expression also gets an event when it is freed, where no handler runs.
-        if code.co_filename == __file__ or code.co_name == "<genexpr>":
-            return None
-        if event in self._events and self._only in ("", code.co_name):
-            if event != "line" or code.co_filename.startswith(PACKAGE):
-                self._remaining -= 1
-                if self._remaining < 0:
-                    self.place = f"{code.co_qualname}, line {frame.f_lineno}"
-                    raise TimeLimitError
-        return self._trace
-
-    def __enter__(self) -> None:
-        gc.disable()  # The finalizers of other objects would swallow the exception.
-        self._install(self._trace)
-
-    def __exit__(self, kind: type[BaseException] | None, *_exception: object) -> bool:
-        self._install(None)
-        gc.enable()
-        assert kind is (TimeLimitError if self.place else None), self.place
-        return True
 
 
 class Tap:

@@ -19,9 +19,7 @@ import pytest
 import trio
 
 from runtime.sandbox.session import client_cache
-from tests.client.test_dbapi import Network
-from tests.client.test_interruptions import Injection
-from tests.client.test_shared_connections import in_child
+from tests.client.faults import Injection, Network, in_child
 from tests.client.users import users
 from tests.gateway.gateway_world import World
 from torpor import Problem, Timeout, cached_file, calls, dbapi, page_cache, session

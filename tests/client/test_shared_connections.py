@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
-import pickle
-import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -19,8 +16,9 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import Session
 
+from tests.client.faults import in_child
 from tests.client.shop import Shop
-from torpor import Client, Refused, TorporError, calls, dbapi
+from torpor import Client, Refused, calls, dbapi
 
 pytestmark = [
     pytest.mark.real,
@@ -36,29 +34,6 @@ NUMBERS = [(x,) for x in range(1, 16_001)]
 def connection(shop: Shop) -> Iterator[dbapi.Connection]:
     with closing(dbapi.connect(shop.url)) as connection:
         yield connection
-
-
-def in_child(*actions: Callable[[], Any]) -> list[Any]:
-    """Fork, and return the result of each action in the child, or the text of its exception."""
-    reading, writing = os.pipe()
-    if not (child := os.fork()):
-        try:
-            signal.signal(signal.SIGALRM, signal.SIG_DFL)
-            signal.alarm(30)
-            outcomes = []
-            for action in actions:
-                try:
-                    outcomes.append(action())
-                except (dbapi.Error, TorporError) as error:
-                    outcomes.append(str(error))
-            os.write(writing, pickle.dumps(outcomes))
-        finally:
-            os._exit(0)
-    os.close(writing)
-    with os.fdopen(reading, "rb") as pipe:
-        report = pipe.read()
-    assert os.waitpid(child, 0)[1] == 0, "the child hangs"
-    return pickle.loads(report)
 
 
 def rows(connection: dbapi.Connection, sql: str, *args: Any) -> list[Any]:
