@@ -179,6 +179,9 @@ class Life:
         for attempt in range(200):
             if holds():
                 return
+            if attempt % 20 == 19:
+                # A jump ends each pre-vote before its check of a silent leader has failed.
+                await trio.sleep(5)
             await self._pass(0 if attempt < 5 else 5)
             checks.no_errors(self.cluster)
         raise AssertionError(f"it never happens that {what}")
