@@ -36,7 +36,7 @@ READS = 200
 SQL = "SELECT ? AS id"
 EXECUTE = {"type": "execute", "stmt": {"sql": SQL, "args": [{"type": "integer", "value": "1"}]}}
 STEP = {"database": "users", "format": "rows", "fetch": 5000, "missing_is_empty": True}
-"""What the DB-API module sends with each statement."""
+"""What the DB-API module sends with each statement, if its page cache is off."""
 QUERY = {"sql": SQL, "args": [1]}
 
 
