@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import linecache
 import os
 import pickle
 import signal
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import torpor
-from torpor import Client, TorporError, dbapi
+from torpor import Client, TorporError, dbapi, page_cache
 from torpor.calls import Call, session_step
 
 PACKAGE = str(Path(torpor.__file__).parent)
@@ -46,6 +47,12 @@ class TimeLimitError(TimeoutError):
     """What the handler of an alarm raises. It is an OSError, as are the failures of sockets."""
 
 
+def _is_a_point(file: str, line: int) -> bool:
+    """A ``with`` line gets a second event between its block and ``__exit__``. Python runs no signal
+    handler there, and an exception would leave a lock held for all later tests of the process."""
+    return file.startswith(PACKAGE) and linecache.getline(file, line).split()[:1] != ["with"]
+
+
 class Injection:
     """Raises :class:`TimeLimitError` at one point in the client's code, within a ``with`` block.
 
@@ -65,7 +72,7 @@ class Injection:
         if code.co_filename.startswith(_TESTS) or code.co_name == "<genexpr>":
             return None
         if event in self._events and self._only in ("", code.co_name):
-            if event != "line" or code.co_filename.startswith(PACKAGE):
+            if event != "line" or _is_a_point(code.co_filename, frame.f_lineno):
                 self._remaining -= 1
                 if self._remaining < 0:
                     self.place = f"{code.co_qualname}, line {frame.f_lineno}"
@@ -80,6 +87,7 @@ class Injection:
         self._install(None)
         gc.enable()
         assert kind is (TimeLimitError if self.place else None), self.place
+        assert "unlocked" in repr(page_cache._process.lock), self.place
         return True
 
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 import itertools
 import logging
 import math
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -222,6 +224,32 @@ async def test_forked_child_starts_empty_even_beside_a_thread_that_reads(leased:
             thread.join()
 
     await leased(story)
+
+
+SIGNAL_IN_A_FORK = """
+import asyncio, concurrent.futures.thread, ctypes, functools, os, signal, threading
+
+# Unlike os.kill, this leaves the signal pending until the next Python function begins.
+send = functools.partial(ctypes.CDLL(None).kill, os.getpid(), int(signal.SIGINT))
+signal.signal(signal.SIGINT, signal.default_int_handler)
+os.register_at_fork(after_in_parent=send)
+from torpor.page_cache import PageCache
+
+try:
+    if not os.fork():
+        os._exit(0)
+except KeyboardInterrupt:
+    print("interrupted")
+thread = threading.Thread(target=PageCache("shop").release, daemon=True)
+thread.start()
+thread.join(10)
+print("hangs" if thread.is_alive() else "free")
+"""
+
+
+def test_signal_during_a_fork_reaches_the_program_and_leaves_the_cache_unlocked() -> None:
+    printed = subprocess.check_output([sys.executable, "-c", SIGNAL_IN_A_FORK], text=True)
+    assert printed.split() == ["interrupted", "free"]
 
 
 async def test_cache_stays_within_its_size_and_evicts_the_tenant_unused_for_longest(

@@ -58,17 +58,13 @@ class SessionLock:
         """The latest call of each process, as a generator. The interpreter knows whether a
         generator is running, while an exception could leave a flag of ours set for ever."""
 
-    def of_process(self) -> threading.RLock:
-        """Return the lock that :meth:`run` holds in this process."""
-        return self._locks.setdefault(os.getpid(), threading.RLock())
-
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call ``function`` when no other thread's call is running, and return its result.
 
         Raises :class:`Refused` if a call of this same thread is running, because waiting would
         never end. A signal handler or another greenlet can be such a caller."""
         pid = os.getpid()
-        with self.of_process():
+        with self._locks.setdefault(pid, threading.RLock()):
             if pid in self._calls and self._calls[pid].gi_running:
                 raise Refused(Problem("in-use", "this connection is busy with another statement"))
             self._calls[pid] = (function(*arguments) for _ in range(1))

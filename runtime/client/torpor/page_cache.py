@@ -18,6 +18,7 @@ import logging
 import os
 import secrets
 import sys
+import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
@@ -26,10 +27,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from attrs import Factory, define
 
 from torpor import cached_file
-from torpor.blocking_io import SessionLock
 from torpor.cached_file import SQLITE_BUILD, CachedFile
 from torpor.calls import CacheRequest, CacheUpdate
-from torpor.errors import Refused
 from torpor.values import Arguments, Rows
 
 T = TypeVar("T")
@@ -154,7 +153,9 @@ class _Process:
     def __init__(self) -> None:
         self.max_size = DEFAULT_BYTES
         self.logged: set[str] = set()
-        self.lock = SessionLock()
+        self.lock = threading.RLock()
+        self._call: Any = (None for _ in ())
+        """The latest call, as a generator, for the reason that ``SessionLock`` gives."""
         self.clear()
 
     def clear(self) -> None:
@@ -166,10 +167,12 @@ class _Process:
     def locked(self, function: Callable[..., T], *arguments: Any) -> T | None:
         """Call a function while no other uses the cache, and return its result. Returns None to a
         signal handler that has interrupted such a function."""
-        try:
-            return self.lock.run(function, *arguments)
-        except Refused:
-            return None
+        with self.lock:
+            if self._call.gi_running:
+                return None
+            self._call = (function(*arguments) for _ in range(1))
+            (result,) = self._call
+            return result
 
     def entry(self, identity: Hashable) -> _Entry:
         if (entry := self.entries.get(identity)) is None:
@@ -200,12 +203,15 @@ class _Process:
 _process: Final = _Process()
 if hasattr(os, "register_at_fork"):  # Windows cannot fork.
     # A child would inherit the mutexes that another thread holds inside SQLite, so a fork waits for
-    # that thread. And the child must not use a lease that its parent can give up.
+    # that thread. These hooks must be C functions: a signal that arrives during the fork would
+    # raise its exception in a Python function, and the lock would never be released.
     os.register_at_fork(
-        before=lambda: _process.lock.of_process().acquire(),
-        after_in_parent=lambda: _process.lock.of_process().release(),
-        after_in_child=_process.clear,
+        before=_process.lock.acquire,
+        after_in_parent=_process.lock.release,
+        after_in_child=_process.lock.release,
     )
+    # The child must not use a lease that its parent can give up.
+    os.register_at_fork(after_in_child=_process.clear)
 
 
 def cache_info() -> CacheInfo:
