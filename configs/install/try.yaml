@@ -12,7 +12,7 @@ services:
     build:
       context: ../..
       dockerfile: configs/install/Containerfile
-    pull_policy: build # Otherwise the old image would still run after `git pull`.
+    pull_policy: build # Otherwise Docker would still run the old image after `git pull`.
     platform: linux/amd64 # rqlited is packaged only for x86-64, so ARM has to emulate that.
     command: up --listen 0.0.0.0:8080 # If the error under an emulator says so, add --unconfined.
     environment:

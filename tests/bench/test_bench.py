@@ -49,6 +49,7 @@ async def test_R40_R42_R43_R63_lifecycle_benchmark_counts_the_messages_of_real_n
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_R63_scale_benchmark_takes_real_clones_through_every_operation(
     tmp_path: Path,
 ) -> None:

@@ -17,6 +17,7 @@ STEPS = "import reports steady_writes hibernation wake rebuild fork restore expo
 
 @pytest.mark.real
 @pytest.mark.tools
+@pytest.mark.long
 async def test_tenant_keeps_its_contents_and_serves_in_every_step_of_its_life(
     tmp_path: Path,
 ) -> None:

@@ -74,6 +74,7 @@ async def hibernate(nodes: list[Node], database: str) -> None:
     await until_asleep(nodes, database, sealed=True)
 
 
+@pytest.mark.long
 async def test_fork_that_does_not_fit_gets_storage_low_and_leaves_the_reserve_free(
     disks: Path,
 ) -> None:

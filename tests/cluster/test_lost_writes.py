@@ -234,6 +234,7 @@ async def test_snapshot_whose_sync_has_failed_is_replaced(tmp_path: Path) -> Non
 
 @pytest.mark.tools
 @pytest.mark.disks
+@pytest.mark.long
 async def test_snapshot_can_be_replaced_while_the_disk_is_below_its_reserve(tmp_path: Path) -> None:
     """Nothing is archived then, and the log would keep only a few of these large entries."""
     async with cluster_on_disks(tmp_path, 1, node={"disk_reserve": "256MiB"}) as (node,):

@@ -334,6 +334,7 @@ def temporary_bytes(node: Node) -> int:
     return sum(sizes.values())
 
 
+@pytest.mark.long
 async def test_idle_sessions_of_one_database_share_a_budget_of_temporary_files(
     tmp_path: Path,
 ) -> None:

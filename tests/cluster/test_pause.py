@@ -81,6 +81,7 @@ async def test_P80_paused_database_answers_reads_without_a_resume(three: list[No
 
 
 @pytest.mark.slow
+@pytest.mark.long
 async def test_P80_reads_of_many_databases_share_a_lease(three: list[Node]) -> None:
     """Each node renews one lease with at most two others, however many databases it leads. So the
     limit is 6 requests in each renewal period, on a machine of any speed. A lease for each database

@@ -130,6 +130,7 @@ async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restore
         assert await values(first, "orders") == [4]
 
 
+@pytest.mark.long
 async def test_P71_node_from_a_snapshot_serves_while_its_bucket_is_down_and_then_stops_for_good(
     tmp_path: Path, bucket: Path
 ) -> None:

@@ -189,6 +189,7 @@ async def test_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
             assert not node.count(event("copy begun"), since=at)
 
 
+@pytest.mark.long
 async def test_P79_busy_databases_adopt_the_new_address_of_a_member(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, moved):
         written = dict.fromkeys(("a", "b", "c", "d"), 1)

@@ -50,6 +50,7 @@ def rows_in(copy: MemoryCopy, sql: str) -> list[list[Any]]:
         return [[*row] for row in connection.execute(sql)]
 
 
+@pytest.mark.long
 def test_one_changed_row_of_50_megabytes_costs_at_most_16_kilobytes(tenant: Tenant) -> None:
     tenant.database.execute(TABLE)
     for prefix in "klmnopq":  # One write of this size would test the speed of the machine.
@@ -126,6 +127,7 @@ def test_long_polls_end_long_before_the_wait_that_their_clients_ask_for(tenant: 
         assert followed.result(5).batches == ()
 
 
+@pytest.mark.long
 def test_clients_that_never_read_do_not_stop_another_tenants_copy(tenant: Tenant) -> None:
     node = tenant.nodes[0]
     names = [NAME, *(f"slow{number}" for number in range(6))]

@@ -12,6 +12,7 @@ from array import array
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -99,6 +100,19 @@ def test_partial_index_is_searched_whatever_its_condition(db: Logged) -> None:
         "a IN ()": [],
     }.items():
         check(db, f"DROP INDEX IF EXISTS i; {INDEX} WHERE {condition}", expected)
+
+
+def test_partial_index_is_read_although_its_condition_has_an_index_too(
+    db: Logged, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check(db, f"{INDEX} WHERE a = 5; CREATE INDEX other ON t (a)", INDEXED)
+    monkeypatch.setattr(index, "_bits", bits := Mock(wraps=index._bits))
+    assert db.select(search()) == INDEXED
+    assert bits.call_count == 1, "only the bits of the wanted vector are computed"
+
+
+def test_column_named_true_does_not_hide_rows(db: Logged) -> None:
+    check(db, f'ALTER TABLE t ADD COLUMN "true" DEFAULT 0; {INDEX}', INDEXED)
 
 
 @pytest.mark.slow

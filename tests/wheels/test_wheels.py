@@ -250,6 +250,7 @@ def test_systemd_accepts_the_unit_and_its_environment_reaches_the_bucket(tmp_pat
                 assert time.monotonic() < deadline
 
 
+@pytest.mark.long
 def test_pip_does_not_install_the_source_tree_and_says_what_to_run(tmp_path: Path) -> None:
     for editable in ([], ["--editable"]):
         pip = [sys.executable, "-m", "pip", "install", "--dry-run", "--ignore-installed"]

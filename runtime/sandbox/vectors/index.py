@@ -275,15 +275,20 @@ def _nearest(db: Any, name: Any, vector: Any, count: Any) -> list[Any]:
     column = quoted(definition.column)
     key = quoted(definition.key(db))
     select = f"SELECT {key} FROM main.{quoted(definition.table)}"
-    condition = f"({definition.condition or 'true'})"
+    condition = f"({definition.condition or 1})"
     if definition.stored.endswith(_BITS):
         # SQLite reads this expression's value from the index, because it is the index's own.
         options = map(literal, (*definition.options, definition.stored))
         entry = f"{MARKER}({column}, {', '.join(options)})"
-        # INDEXED BY fails if SQLite has simplified the condition, and no longer recognizes it.
-        indexed = "" if definition.condition else f"INDEXED BY {quoted(definitions[0][1])}"
+        where = f"WHERE {entry} >= x'' AND {condition}"
+        # The planner would prefer another index for the condition, and compute all bits again.
+        indexed = f"INDEXED BY {quoted(definitions[0][1])}"
+        try:
+            db.execute(f"{select} {indexed} {where} LIMIT 0")
+        except apsw.SQLError:  # SQLite has simplified the condition, and no longer recognizes it.
+            indexed = ""
         condition = (
-            f"{key} IN ({select} {indexed} WHERE {entry} >= x'' AND {condition} "
+            f"{key} IN ({select} {indexed} {where} "
             f"ORDER BY vec_distance_hamming(vec_bit({entry}), vec_bit(x'{_bits(wanted).hex()}')) "
             f"LIMIT {definition.candidates(int(count))})"
         )

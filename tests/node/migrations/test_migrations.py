@@ -312,6 +312,7 @@ def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
     assert "3 of 3 databases have schema 2" in fleet.torpor("resume")
 
 
+@pytest.mark.long
 def test_rollout_migrates_a_hibernating_database_only_if_it_is_slow(fleet: Fleet) -> None:
     filler = "CREATE TABLE filler AS SELECT randomblob(10000000) FROM users WHERE id = 3"
     fleet.write(USERS, PLANS + filler)
