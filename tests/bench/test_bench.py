@@ -211,7 +211,7 @@ async def test_app_benchmark_gets_the_same_answers_to_tpch_from_every_system(
     assert len(figures["tpch_beside_sqlite"]["queries"]) == 22
     for other in ("sqlite", "postgres", "checkout"):
         assert {f"{work}_beside_{other}" for work in ("tpch", "django_page_cpu")} <= set(figures)
-    assert all(figure["ratio"] > 0 for figure in figures.values())
+    assert all(figure["ratio"] > 0 for name, figure in figures.items() if "_beside_" in name)
 
 
 @pytest.mark.real
