@@ -94,8 +94,24 @@ def begin(turn: Turn, replica: Replica) -> None:
     # eviction.
     if replica.incarnation not in turn.state.evict_at:
         restart_clock(turn, replica.incarnation)
-    if generation.origin.history:
+    if _has_nothing_to_upload(turn, replica):
+        _conclude(turn, replica)
+    elif generation.origin.history:
         upload_origin(turn, replica)
+
+
+def _has_nothing_to_upload(turn: Turn, replica: Replica) -> bool:
+    """Return whether the bucket is known to have all that this member has, as for a database of a
+    restored cluster. Its generation is marked as evicted, so the origin is there (H7). With
+    ``evict_after``, the upload is still needed to verify that before local files are deleted."""
+    state = turn.state
+    return (
+        bool(state.config.bucket)
+        and not state.config.evict_after
+        and replica.record.generation.evicted
+        and bootstrap.pending(replica)
+        and replica.incarnation not in state.uploads
+    )
 
 
 def upload_origin(turn: Turn, replica: Replica) -> None:

@@ -133,6 +133,15 @@ def permit(turn: Turn, replica: Replica, worker: int) -> None:
     turn.act(SealedCopy(worker, creation.app, creation.name, *copy, open=True, seal=seal))
 
 
+def is_in_force(state: NodeState, permit: SealedCopy) -> bool:
+    """Return whether this permit has not been revoked, so that it may still be delivered."""
+    replica = state.replicas.get(permit.incarnation)
+    if replica is None:
+        return False
+    readers = replica.gate.readers
+    return readers.revision == permit.revision and permit.worker in readers.workers
+
+
 def _named(turn: Turn, read: ReadSealed) -> Record | None:
     """Return the record of the database with the requested name, or None. It is never a quarantined
     one (P15)."""

@@ -687,11 +687,14 @@ class Executor:
         self._gateway.send(frames.worker_of(action.request), action)
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
-        database_ids = (action.app, action.name, action.incarnation, action.revision)
-        frame = frames.SealedReplica(*database_ids, hops=action.hops, retry=action.retry)
         if action.open and self._origin_files.is_missing(action.incarnation):
             self._processes.start_soon(self._respond_after_build, action)
-            return
+        else:
+            self._send_sealed_copy(action)
+
+    def _send_sealed_copy(self, action: effects.SealedCopy) -> None:
+        database_ids = (action.app, action.name, action.incarnation, action.revision)
+        frame = frames.SealedReplica(*database_ids, hops=action.hops, retry=action.retry)
         if action.open:
             assert action.seal is not None
             files = self._directories.replica(action.internal, action.incarnation)
@@ -700,13 +703,16 @@ class Executor:
         self._gateway.send(action.worker, frame)
 
     async def _respond_after_build(self, action: effects.SealedCopy) -> None:
-        """Build the origin file that a worker wants to read, and then have the worker repeat its
-        request. The permit itself is not delivered late, because it may have been revoked."""
+        """Build the origin file that a worker wants to read, and then deliver its permit. If that
+        has been revoked meanwhile, the worker repeats its request."""
         is_built = False
         with trio.move_on_after(self._origin_files.wait_s):
             is_built = await self._origin_files.provide(action.incarnation)
-        denial = frames.SealedReplica(action.app, action.name, retry=is_built)
-        self._gateway.send(action.worker, denial)
+        if is_built and self._origin_files.is_in_force(action):
+            self._send_sealed_copy(action)
+        else:
+            denial = frames.SealedReplica(action.app, action.name, retry=is_built)
+            self._gateway.send(action.worker, denial)
 
     def _trust_gateways(self, action: effects.TrustGateways) -> None:
         admitted = self._admitted(action.fingerprints)

@@ -17,6 +17,7 @@ from typing import Any, Final
 from protocol import effects, inputs
 from protocol.effects import Start
 from protocol.inputs import Cause
+from protocol.serve import sealed
 from sim import timings
 from sim.rqlite.member import Member, Outcome
 from sim.rqlite.rqlited import Rqlited, bootstrap
@@ -519,7 +520,9 @@ class Executor:
             raise Violation("sealed-reads", f"{permit.internal}: {what}")
 
     def _respond_after_build(self, permit: effects.SealedCopy, is_built: bool) -> None:
-        self.sealed_copy(effects.SealedCopy(permit.worker, permit.app, permit.name, retry=is_built))
+        denial = effects.SealedCopy(permit.worker, permit.app, permit.name, retry=is_built)
+        is_in_force = sealed.is_in_force(self._node.engine.state, permit)
+        self.sealed_copy(permit if is_built and is_in_force else denial)
 
     def _enforce_revocation(self, worker: Worker, copy: effects.SealedCopy) -> None:
         """Kill a worker that has not closed this sealed copy in time after its permit was

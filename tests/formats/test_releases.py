@@ -18,6 +18,7 @@ from protocol.wire.versions import NEWEST, OLDEST, Versions, upgrades_offline
 from runtime.cli.spawned.cluster import node_rpc
 from tests.formats import ROOT, directory, fixtures, next_release, releases
 from tests.formats.directory import APP, BOOKMARK, ROWS, SELECT
+from tests.node.history.bucket.backups import eventually
 from torpor import AsyncClient
 
 HOW = (
@@ -142,5 +143,10 @@ async def test_cluster_is_restored_from_the_bucket_of_each_release(
         directory.running(tmp_path) as node,
         AsyncClient(APP, [node.gateway], key, retry_timeout=30) as client,
     ):
+
+        async def is_measured() -> bool:
+            return (await node_rpc(node, "figures"))["stored_bytes"] > 0
+
+        await eventually(is_measured)  # Quotas count the databases before their first use.
         assert await rows(client, "asleep") == await rows(client, "awake") == ROWS
         assert await rows(client, "fork") == ROWS[:1]

@@ -270,6 +270,18 @@ def test_reads_that_arrive_together_share_one_build(run: Run, builds: Builds) ->
     run(scene)
 
 
+def test_read_that_waits_for_a_build_asks_the_members_once(run: Run, builds: Builds) -> None:
+    async def scene(life: Life) -> None:
+        first = life.cluster.machines[0]
+        await restore(life)
+        await trio.sleep(1)
+        rounds = first.parts.node.state.proofs
+        assert await read(first) == (0, True)
+        assert (builds.machines, first.parts.node.state.proofs) == ([first.name], rounds + 1)
+
+    run(scene)
+
+
 def test_write_during_a_build_ends_it_and_is_not_lost(run: Run, builds: Builds) -> None:
     async def scene(life: Life) -> None:
         await restore(life)

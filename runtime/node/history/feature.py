@@ -101,6 +101,8 @@ def add_history(
         limit=limit,
     )
     histories.wake = node.wake
+    # The size of a restored cluster's database is known only once its segments are here.
+    histories.on_filled = sizes.changed
     histories.archiver.on_segment.append(on_segment)
     histories.archiver.on_archived = lambda incarnation, at: node.feed(Archived(0, incarnation, at))
     supervisor.archiver = histories.archiver

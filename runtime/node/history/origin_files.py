@@ -22,7 +22,7 @@ import structlog
 import trio
 from attrs import Factory, define, field, frozen
 
-from protocol.effects import BeginGeneration
+from protocol.effects import BeginGeneration, SealedCopy
 from protocol.limits import SECOND
 from protocol.local import overload
 from protocol.serve import sealed
@@ -89,13 +89,18 @@ class OriginFiles:
             self._tasks.start_soon(self._sealed_files.store, files, kept)
             return
         self.delete(files)
-        end = action.generation.end
+        # An evicted generation's segments are in the bucket, so its size is not known here.
+        end = None if action.generation.evicted else action.generation.end
         if record is not None and end is not None and sealed.is_origin(record, end.position):
             self._tasks.start_soon(self._provide_if_large, record)
 
     def is_missing(self, incarnation: str) -> bool:
         """Return whether the replica needs an origin file to be read, and has none."""
         return self._lacking(incarnation) is not None
+
+    def is_in_force(self, permit: SealedCopy) -> bool:
+        """Return whether a permit that has waited for a build may still be delivered."""
+        return sealed.is_in_force(self._state, permit)
 
     @property
     def wait_s(self) -> float:

@@ -38,6 +38,7 @@ from runtime.common.sql.messages import EXPIRE_KEYS, ExpireKeys
 from runtime.common.sql.outcomes import stored
 from runtime.node.history.archiver import Archiver
 from runtime.node.history.errors import HistoryError
+from runtime.node.history.segment import Segment
 from runtime.node.rqlited.supervisor import Supervisor
 from runtime.node.rqlited.verification import may_be_torn
 from runtime.node.services import sweeps
@@ -108,7 +109,11 @@ class Remnants(Service):
         self._oldest: dict[str, tuple[Version, float]] = {}
         """For each incarnation, a cache of :func:`_oldest_rows`: the version of the database's
         record at the last call, and the result."""
-        archiver.on_segment.append(lambda history, _: self._postponed.add(history))
+        archiver.on_segment.append(self._on_segment)
+
+    def _on_segment(self, history: str, segment: Segment) -> None:
+        if segment.kind != "link":  # A generation that has just begun has no log.
+            self._postponed.add(history)
 
     async def run(self) -> None:
         state = self._node.state

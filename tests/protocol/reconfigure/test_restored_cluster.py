@@ -8,10 +8,11 @@ import pytest
 from protocol import inputs as ip
 from protocol.cluster import directory
 from protocol.limits import SECOND
+from protocol.wire.messages import AcceptRequest
 from protocol.wire.records import Position
 from tests.protocol.reconfigure.restored import restored
 from tests.protocol.setups import agreed, message_with, record
-from tests.protocol.several import Several
+from tests.protocol.several import Several, only
 
 
 def order(world: Several, kind: type, peer: str = "p1", **fields: object) -> str | None:
@@ -56,6 +57,17 @@ def test_read_waits_for_the_members_and_is_then_served_without_a_wake(peer: str)
     assert world.sealed_copies[peer].open
     assert record(world).phase == "hibernating"
     assert not any(world.state(member).awake for member in world.machines)
+
+
+@pytest.mark.parametrize("evicted", [True, False])
+def test_members_have_to_accept_only_a_database_that_they_must_fetch(evicted: bool) -> None:
+    world = restored(evicted=evicted)
+    world.lose = only(AcceptRequest)
+    start = record(world).generation.start
+    incarnation = record(world).incarnation
+    world.step("p1", ip.Recover, request=-1, incarnation=incarnation, key="k", bucket=start)
+    world.run(3 * SECOND)
+    assert len(record(world).members) == (3 if evicted else 0)
 
 
 def test_name_of_an_unplaced_database_is_never_created_anew() -> None:

@@ -422,6 +422,32 @@ def test_origin_that_the_bucket_has_is_not_uploaded_again_after_a_boot() -> None
     assert receipt(node) == (START, True)
 
 
+@pytest.mark.parametrize(
+    ("evicted", "evict_after", "owes", "uploads"),
+    [
+        pytest.param(True, 0, False, False, id="restored cluster"),
+        pytest.param(True, 0, True, True, id="earlier upload is not finished"),
+        pytest.param(True, EVICT_AFTER, False, True, id="eviction"),
+        pytest.param(False, 0, False, True, id="repair"),
+    ],
+)
+def test_new_generation_needs_no_upload_only_if_the_bucket_is_known_to_have_everything(
+    evicted: bool, evict_after: int, owes: bool, uploads: bool
+) -> None:
+    former = rows.UploadReceipt(DATABASE, BUCKET, ORIGIN.position, complete=not owes)
+    node = ScriptedNode(
+        "p1", *member_rows(record()), former, bucket=BUCKET, evict_after=evict_after
+    )
+    node.boot_and_sync()
+
+    effects = node.receive(ms.RecordUpdate(new_generation(evicted=evicted)), sender="p3")
+    for fetch in effects.actions(fx.Fetch):
+        effects += node.step(ip.Fetched, fetch.request, DATABASE)
+
+    assert effects.actions(fx.BeginGeneration)
+    assert (DATABASE in node.state.uploads, receipt(node)[1]) == (uploads, not uploads)
+
+
 def test_H7_member_reads_an_evicted_origin_back_although_another_member_has_uploaded_it() -> None:
     """It deletes its files next, so it trusts neither a receipt nor a notification."""
     node = ScriptedNode(

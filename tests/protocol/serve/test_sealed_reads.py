@@ -9,6 +9,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import SECOND
+from protocol.serve import sealed
 from protocol.wire.messages import JoinRequest, RecordUpdate
 from protocol.wire.records import Seal, quarantined
 from tests.protocol.setups import asleep, created
@@ -112,6 +113,20 @@ def test_P34_start_waits_until_the_last_reader_is_gone() -> None:
     solo.closed(first)
     assert starts(solo) == before + 1
     assert solo.answers[request].problem is None
+
+
+def test_P34_permit_that_was_revoked_is_not_in_force_even_after_a_later_one() -> None:
+    """The runtime holds a permit back while it builds the file."""
+    solo = Solo().asleep()
+    permit = solo.read()
+    assert sealed.is_in_force(solo.node.state, permit)
+    solo.query()
+    assert not sealed.is_in_force(solo.node.state, permit)
+    later = solo.asleep().read()
+    assert not sealed.is_in_force(solo.node.state, permit)
+    assert sealed.is_in_force(solo.node.state, later)
+    solo.step(ip.WorkerLeft, worker=later.worker)
+    assert not sealed.is_in_force(solo.node.state, later)
 
 
 def test_P34_acknowledgement_of_an_earlier_closing_does_not_count() -> None:

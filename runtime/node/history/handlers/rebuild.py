@@ -49,7 +49,7 @@ from runtime.node.services.service import Service
 _POLL_S: Final = 0.2
 _AWAITED_POLL_S: Final = 0.05
 _QUEUE_POLL_S: Final = 0.01
-_LAGGING_PAUSE_S: Final = 0.5
+_LAGGING_PAUSE_S: Final = 2.0
 _RETRY_S: Final = 1.0
 _RECOVERIES: Final = 8
 _SHOWN: Final = 10

@@ -152,23 +152,25 @@ class SizeMonitor:
             new = (key for key in reversed(self._replicas) if key not in self.sizes)
             missing = islice(new, len(self._replicas) - len(self.sizes))
             changed += islice(filterfalse(self._is_running, missing), SLEEPING_BATCH)
-        for key in changed:
-            if (replica := self._replicas.get(key)) is None:
-                continue
-            files = self._directories.replica(replica.internal, key)
-            try:
-                size_bytes = await threads.run(self._size_at_rest, replica.record, files)
-            except OSError:  # The replica has no data yet, or its process was killed.
-                size_bytes = self.sizes.get(key, 0)
+        records = {key: self._replicas[key].record for key in changed if key in self._replicas}
+        if not records:
+            return
+        # One thread measures all of them, because handing it each would double the cost.
+        sizes = await threads.run(list, map(self._size_at_rest, records.values()))
+        for key, size_bytes in zip(records, sizes, strict=True):
             if key in self._replicas:
                 self._record(key, size_bytes)
 
-    def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
+    def _size_at_rest(self, record: Record) -> int:
         """Return the size in bytes of a replica that is not running. A fork (a copy of another
         database) that has never run counts at the estimated size of what it copies. Otherwise an
         application could exceed its limit by creating many forks first, and then waking them."""
-        estimate = self._origin_size(record)
-        return size(files) if estimate is None else estimate
+        files = self._directories.replica(record.creation.internal, record.incarnation)
+        try:
+            estimate = self._origin_size(record)
+            return size(files) if estimate is None else estimate
+        except OSError:  # The replica has no data yet, or its process was killed.
+            return self.sizes.get(record.incarnation, 0)
 
     def _record(self, key: str, count: int) -> None:
         self._forget(key)
