@@ -56,10 +56,9 @@ class SqlSandbox:
     def usage(self) -> tuple[int, int]:
         return 0, 0
 
-    def stop(self) -> None:
+    def cpu_s(self) -> float:
         """A statement takes no virtual time, so it need not yield the CPU."""
-
-    resume = stop
+        return 0.0
 
     def give(self, files: Sequence[int]) -> None:
         if self._runner is not None:

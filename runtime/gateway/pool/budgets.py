@@ -6,7 +6,7 @@ sandboxes that are in use:
 - At most one long statement for each core runs at a time. The others are stopped. The next turn
   goes to the application that has lately had the fewest turns, and within it to the database that
   has had the fewest. A short statement therefore never competes with more than one long statement
-  for a core.
+  for a core. A statement that is late only because it has had no CPU time is not stopped.
 - All sandboxes of a database together may have as much memory, and as many temporary files, as a
   single one. Beyond that, the largest is ended. The kernel measures both, so a sandbox cannot lie.
 - A long statement is ended when nobody wants its result any more. Nothing of it has been replicated
@@ -39,6 +39,10 @@ from runtime.gateway.pool.processes import Confined
 LONG_S: Final = 0.1
 """A statement that has run for this many seconds counts as *long*. Long statements take turns on
 the CPU, and each turn also lasts this long."""
+_FREE_CPU_S: Final = 0.05
+"""A sandbox takes turns only after it has used this many seconds of CPU time in its life. On a busy
+machine even the first read of a new sandbox runs for longer than :data:`LONG_S`. If such reads were
+stopped, they would pile up and all end late."""
 _DECAY: Final = 0.997
 """The counts of recent CPU turns are multiplied by this factor at each turn, so they halve in 23
 seconds."""
@@ -139,13 +143,14 @@ class Budgets:
             may_return = account.repeatable and problem.detail == CLIENT_LEFT
             if not may_return or clock.monotonic() > account.wanted_at + REPEATED_WITHIN_S:
                 account.end(problem)
-        if long := self._take_turns(self.long()):
-            self.measure(long)
-
-    def _take_turns(self, long: list[Account]) -> list[Account]:
-        """Give the next turn on the CPU to at most one long statement for each core, and stop the
-        others with SIGSTOP. Returns the accounts that were running during the previous turn."""
+        long = self.long()
         ran = [account for account in long if not account.process.stopped]
+        self._take_turns([account for account in long if _has_used_free_cpu(account.process)])
+        self.measure(ran)
+
+    def _take_turns(self, long: list[Account]) -> None:
+        """Give the next turn on the CPU to at most one long statement for each core, and stop the
+        others with SIGSTOP."""
         waiting = set(long)
         # Turns are remembered only while statements compete for the cores, so that no tenant is
         # penalized later for having used an idle machine.
@@ -163,7 +168,6 @@ class Budgets:
             account.process.stop()
             if account.began is not None and account.began < clock.monotonic() - _REPORTED_S:
                 self._report(account.tenant, "CPU time")
-        return ran
 
     def grow_cache(self, account: Account, wanted: int) -> bool:
         """Raise :attr:`Account.cache` towards ``wanted`` bytes, as far as its database's share
@@ -273,6 +277,10 @@ async def while_wanted(calls: Sequence[Call]) -> AsyncGenerator[None]:
         raise problem or timeout from None
     finally:
         timer.cancel()
+
+
+def _has_used_free_cpu(process: Confined) -> bool:
+    return process.stopped or process.cpu_s() >= _FREE_CPU_S
 
 
 def _holders(account: Account) -> tuple[str, Tenant, Account]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import resource
 import signal
 import socket
@@ -119,6 +120,12 @@ class Confined:
         size of its temporary files in bytes."""
         memory = processes.anonymous_bytes(self.pid) - self.inherited_bytes
         return max(0, memory), processes.written_file_bytes(self.pid)
+
+    def cpu_s(self) -> float:
+        """Return the seconds of CPU time that the process has used since its fork, or infinity if
+        that cannot be measured."""
+        used = processes.resources(self.pid)
+        return math.inf if used is None else used.cpu
 
     def allow_extra(self, size: int) -> None:
         """Raise the process's memory limit to ``size`` bytes above the original one, but not above

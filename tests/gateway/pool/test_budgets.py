@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,6 +18,7 @@ from runtime.common.machine import cores
 from runtime.common.pages.layout import PAGE
 from runtime.common.requests.problems import ApiError, Retry
 from runtime.common.sql.messages import Reply, SandboxJob
+from runtime.gateway.pool.budgets import LONG_S
 from runtime.gateway.pool.sandboxes import Sandbox, Sandboxes, Source
 from tests.common.pages.model import series
 from tests.common.pages.replica import replica_with_sandbox, request, rows_of, stored
@@ -55,6 +58,31 @@ def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many() 
                 assert not quiet.process.stopped
             for account in (*loud, quiet):
                 account.process.kill()
+
+    asyncio.run(story())
+
+
+def test_statements_that_get_no_cpu_time_take_no_turns_until_they_have_had_some() -> None:
+    endless = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
+
+    async def story() -> None:
+        async with pool() as sandboxes:
+            starved = [await session(sandboxes, f"db{n}") for n in range(cores.usable() + 2)]
+            processes = [sandbox.account.process for sandbox in starved]
+            for process in processes:
+                os.kill(process.pid, signal.SIGSTOP)
+            steps = [asyncio.create_task(step(sandbox, endless)) for sandbox in starved]
+            await asyncio.sleep(5 * LONG_S)
+            assert len(sandboxes._budgets.long()) == len(starved)
+            assert not any(process.stopped for process in processes)
+            for process in processes:
+                os.kill(process.pid, signal.SIGCONT)
+            async with asyncio.timeout(30):
+                while sum(process.stopped for process in processes) < 2:  # noqa: ASYNC110
+                    await asyncio.sleep(LONG_S)
+            for process in processes:
+                process.kill()
+            await asyncio.gather(*steps, return_exceptions=True)
 
     asyncio.run(story())
 
