@@ -335,6 +335,24 @@ async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> 
 
 
 @pytest.mark.slow
+async def test_member_of_a_restored_cluster_keeps_the_checkpoint_of_its_origin(
+    cluster: Cluster,
+) -> None:
+    a, b, _ = cluster.places.values()
+    a.archive(1, 30, 40)
+    await a.histories.archiver.compact(a.own, Position(1, 40), START + 99 * HOUR)
+    generation = Generation(2, Origin(ID, Position(1, 40)), 40, LogEnd(1, 1, 40), evicted=True)
+    cluster.publish(generation=generation)
+    for place in (a, b):
+        place.histories.archiver.begin("shop_users", ID, generation)
+        await place.histories.archiver.link(ID)
+    await b.histories.fill(ID)
+    cluster.down.add("a")
+    assert b.own.timeline().plan(Origin(ID, generation.start)).steps == ()
+    assert (await b.rows(25), await b.rows(40, generation=2)) == (upto(25), upto(40))
+
+
+@pytest.mark.slow
 async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_checkpoint(
     cluster: Cluster,
 ) -> None:
