@@ -275,10 +275,10 @@ class Retention(Service):
     async def make_room(self) -> None:
         """Shorten the largest histories while the disk or their application has too little room."""
         replicas, changed, self._changed = self._state.replicas, self._changed, set()
-        measured = [*map(self._archiver.history, sorted(changed))]
-        usages = await self._archiver.thread(list[int], map(History.usage, measured))
-        for history, usage in zip(measured, usages, strict=True):
-            self._record_usage(history.id, usage)
+        if measured := [*map(self._archiver.history, sorted(changed))]:
+            usages = await self._archiver.thread(list[int], map(History.usage, measured))
+            for history, usage in zip(measured, usages, strict=True):
+                self._record_usage(history.id, usage)
         self._usage = {
             history: size for history, size in self._usage.items() if history in replicas
         }
