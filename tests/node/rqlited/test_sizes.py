@@ -29,8 +29,11 @@ MIB = 1 << 20
 
 def replicas(*incarnations: str, app: str = "app") -> dict[str, Any]:
     """Return the engine's entries for databases that have a replica here."""
-    record = SimpleNamespace(creation=SimpleNamespace(app=app))
-    return {key: SimpleNamespace(internal=NAME, record=record) for key in incarnations}
+    creation = SimpleNamespace(app=app, internal=NAME)
+    return {
+        key: SimpleNamespace(record=SimpleNamespace(creation=creation, incarnation=key))
+        for key in incarnations
+    }
 
 
 def monitor(
