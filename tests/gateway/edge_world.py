@@ -98,7 +98,7 @@ def serve(
     listener.setblocking(False)
     listener.bind(("127.0.0.1", 0))
     listener.listen(64)
-    ready = threading.Event()
+    ready, released = threading.Event(), asyncio.Event()
     made: list[Served] = []
 
     loop = Loop()
@@ -114,6 +114,7 @@ def serve(
         made.append(Served(listener.getsockname(), loop, Server([accepting]), accepting))
         ready.set()
         await made[0].server.stopped()
+        await released.wait()  # A test that has stopped the server may still call into the loop.
 
     thread = threading.Thread(target=lambda: uvloop.run(run(), loop_factory=lambda: loop))
     thread.start()
@@ -123,6 +124,7 @@ def serve(
     finally:
         made[0].call(loop.start_clock)
         made[0].call(made[0].server.leave, 0.0, 0.0)
+        made[0].call(released.set)
         thread.join(20)
         listener.close()
         assert not thread.is_alive()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -28,6 +29,14 @@ class Server:
 
     def answer(self) -> None:
         self._go_on.set()
+
+    def deadline_after_arrival(self) -> float:
+        """Return a deadline that passes soon after the first request has arrived. The event loop's
+        clock stands still until then."""
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        loop.time = lambda: time.monotonic() if self.asked.is_set() else now
+        return now + 0.05
 
     async def __call__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
@@ -63,7 +72,7 @@ def against(
 
 def test_R37_read_that_times_out_closes_its_connection_and_frees_its_slot() -> None:
     async def story(server: Server, upstream: Upstream, url: str) -> None:
-        soon = asyncio.get_running_loop().time() + 0.05
+        soon = server.deadline_after_arrival()
         with pytest.raises(TimeoutError):
             await upstream.send(url, "/", b"body", 99, until=soon)
         server.answer()
@@ -80,7 +89,7 @@ def test_P30_abandoned_write_continues_and_reports_when_it_is_done(
     async def story(server: Server, upstream: Upstream, url: str) -> None:
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
-        until = loop.time() + 0.05 if given_up == "late" else None
+        until = server.deadline_after_arrival() if given_up == "late" else None
         write = loop.create_task(upstream.send(url, "/", b"body", 99, until=until, done=done.set))
         await server.asked.wait()
         if given_up == "cancelled":

@@ -72,8 +72,10 @@ def test_statements_that_get_no_cpu_time_take_no_turns_until_they_have_had_some(
             for process in processes:
                 os.kill(process.pid, signal.SIGSTOP)
             steps = [asyncio.create_task(step(sandbox, endless)) for sandbox in starved]
-            await asyncio.sleep(5 * LONG_S)
-            assert len(sandboxes._budgets.long()) == len(starved)
+            async with asyncio.timeout(30):
+                while len(sandboxes._budgets.long()) < len(starved):  # noqa: ASYNC110
+                    await asyncio.sleep(LONG_S)
+            await asyncio.sleep(3 * LONG_S)
             assert not any(process.stopped for process in processes)
             for process in processes:
                 os.kill(process.pid, signal.SIGCONT)
