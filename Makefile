@@ -1,5 +1,5 @@
 # `make` alone lists the targets. Each target installs the packages that it needs, by hash from configs/lock/.
-# The machine needs make and Python 3.11 to 3.13, but no compiler. PYTHON=/path/to/python3.11 chooses another interpreter.
+# The machine needs make and the Python of .python-version, but no compiler. PYTHON=/path/to/python chooses another interpreter.
 
 VENV := .venv
 PY := $(VENV)/bin/python
@@ -44,7 +44,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow newest-python test-newest test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help:
 	@sed -n -e 's/^##@ /\n/p' -e 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 26
@@ -102,18 +102,9 @@ test-slow: dev ## The other tests that only compute: scenarios, ablations, the e
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-# conda-forge builds its Python for an old C library, so it lacks some functions of the system's.
-NEWEST := $(VENV)/newest
-newest-python: $(UV)
-	@[ -x $(NEWEST)/conda/bin/python ] || micromamba create --quiet --yes --prefix $(abspath $(NEWEST))/conda --channel conda-forge python=3.13
-	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
-
 # These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
 # One of the files takes most of the time, so they are divided among the processes by test, not by file.
 FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py
-
-test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
-	$(NEWEST)/venv/bin/python $(BY_TEST) tests/test_smoke.py $(FRAMEWORKS) -k "not pytest_fixtures"
 
 test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
 	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) $(BY_TEST) $(FRAMEWORKS)
@@ -178,7 +169,7 @@ client: $(VENV)/.dev ## Regenerate the blocking Python client, and the command's
 docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
 	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
 
-console-libraries: $(VENV)/.dev ## Rebuild runtime/console/vendor from configs/console/package-lock.json
+console-libraries: test-tools ## Rebuild runtime/console/vendor from configs/console/package-lock.json
 	@configs/console/build.sh $(VENV) runtime/console/vendor
 
 screenshot: dev test-tools ## Take the picture of the console that the README and the guide show
@@ -210,28 +201,28 @@ distclean: clean ## Do what clean does, and remove the virtual environment with 
 install: $(VENV)/.run rqlited
 dev: $(VENV)/.dev rqlited
 
-$(UV): $(LOCK)/uv.txt
+$(UV): $(LOCK)/uv.txt .python-version
 	@$(LOCK)/venv.sh $(VENV)
 
-$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
+$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/build.txt $(PROJECTS) $(UV)
 	@echo "torpor: installing the locked packages"
 	@$(INSTALL) --requirement $<
 	@$(TORPOR)
 	@touch $@
 
-$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
+$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) $(UV)
 	@echo "torpor: installing the locked packages and the tools of make test"
 	@$(INSTALL) --requirement $<
 	@$(TORPOR)
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs # libp2p's trio_typing brings them: of 2022, they hide trio's own types
 	@touch $(VENV)/.run $@
 
-$(VENV)/.oldest: $(LOCK)/oldest.txt | $(UV)
+$(VENV)/.oldest: $(LOCK)/oldest.txt $(UV)
 	@$(INSTALL) --target $(VENV)/oldest --requirement $<
 	@touch $@
 
 # The documentation site is built in an environment of its own, so that its packages' versions need not agree with those of the node.
-$(VENV)/.docs: $(LOCK)/docs.txt | $(UV)
+$(VENV)/.docs: $(LOCK)/docs.txt $(UV)
 	@$(UV) venv --quiet --clear --python $(PY) $(VENV)/docs
 	@$(UV) pip install --quiet --python $(VENV)/docs/bin/python --no-deps --require-hashes --requirement $<
 	@touch $@

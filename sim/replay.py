@@ -184,7 +184,7 @@ class Replay:
 def _date(wall: int) -> str:
     try:
         return f"{datetime.fromtimestamp(wall / 1e6, UTC):%Y-%m-%d %H:%M:%S} UTC"
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise RecordingError(f"its start time, {wall} µs after 1970, is no valid date") from None
 
 

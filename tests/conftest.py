@@ -20,6 +20,7 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, Phase, settings
 
+import runtime.node.network  # noqa: F401 (libp2p cannot be imported before it)
 from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 from tests import durations
 

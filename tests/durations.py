@@ -12,11 +12,11 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import pytest
 
-Table: TypeAlias = dict[str, dict[str, int]]
+type Table = dict[str, dict[str, int]]
 """Seconds by tier, and then by the path of a file from the repository's root."""
 
 TABLE: Final = Path(__file__).with_suffix(".json")

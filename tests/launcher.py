@@ -34,7 +34,7 @@ from collections.abc import (
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import httpx
 import psutil
@@ -63,12 +63,11 @@ from tests.harness import network
 from tests.harness.disks import Disk, disk
 from tests.ports import free_port, port_block
 
-T = TypeVar("T")
-Settings: TypeAlias = dict[str, dict[str, Any]]
+type Settings = dict[str, dict[str, Any]]
 """Values by section, as in ``node.yaml``."""
-Line: TypeAlias = dict[str, Any]
+type Line = dict[str, Any]
 """A line of a node's log."""
-Seen: TypeAlias = Callable[[Line], bool]
+type Seen = Callable[[Line], bool]
 
 APP: Final = "shop"
 ELSE: Final = "bakery"
@@ -611,7 +610,7 @@ async def single_node(
     await _check_nothing_is_left(node)
 
 
-def blocking(function: Callable[..., Awaitable[T]], *arguments: Any, **named: Any) -> T:
+def blocking[T](function: Callable[..., Awaitable[T]], *arguments: Any, **named: Any) -> T:
     """Call an asynchronous function from a synchronous test, and return its result."""
     return trio.run(partial(function, *arguments, **named))
 

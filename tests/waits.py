@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import psutil
 import trio
@@ -21,12 +21,11 @@ from runtime.node.rqlited import raft_log
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from torpor.cli.rpc import Rejected
 
-T = TypeVar("T")
-View: TypeAlias = dict[str, Any]
+type View = dict[str, Any]
 """One database as ``torpor inspect`` shows it, or one node as ``torpor nodes`` shows it."""
 
 
-def until(holds: Callable[[], T]) -> T:
+def until[T](holds: Callable[[], T]) -> T:
     """Block until ``holds`` returns something true, and return that."""
     deadline = time.monotonic() + WAIT_TIMEOUT
     while not (result := holds()):

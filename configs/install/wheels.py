@@ -4,7 +4,7 @@
 
     torpor            the server; on Linux x86-64 with the pinned rqlited and its licence
     torpor_client     the command and the package ``torpor``, built from runtime/client
-    libp2p            the locked code, unchanged, but requiring a fastecdsa that has wheels
+    libp2p            the locked code, unchanged, but requiring only packages that have wheels
     python_baseconv, varint     the locked code, of which there are only source distributions
     constraints.txt   the locked versions of all other packages, for ``pip install -c``
 
@@ -78,6 +78,8 @@ def _libp2p(into: Path) -> None:
     (override,) = PYPROJECT["tool"]["uv"]["override-dependencies"]
     text, pins = re.subn(r"fastecdsa==[\d.]+", override, about["METADATA"].decode(), count=1)
     assert pins, "libp2p pins no fastecdsa any more, so its own wheel will do"
+    for excluded in PYPROJECT["tool"]["uv"]["exclude-dependencies"]:
+        text = re.sub(rf"(?m)^Requires-Dist: {excluded}\b.*\n", "", text)
     about["METADATA"] = re.sub(r"(?m)^Version: \S+", r"\g<0>+torpor", text, count=1).encode()
     _write(into, code, about)
 

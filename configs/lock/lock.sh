@@ -14,6 +14,7 @@ set -eu
 
 uv=${1:?usage: lock.sh path-to-uv}
 here=$(dirname "$0")
+python=$(cat "$here/../../.python-version")
 upgrade=${UPGRADE:+--upgrade}
 
 # Of this machine only: local wheel directories must not reach the lock.
@@ -22,7 +23,7 @@ unset PIP_FIND_LINKS UV_FIND_LINKS
 compile() {
     out=$1
     shift
-    "$uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links \
+    "$uv" pip compile --quiet --universal --python-version "$python" --generate-hashes --no-emit-index-url --no-emit-find-links \
         --no-emit-package torpor-client --custom-compile-command "make lock" $upgrade --output-file "$here/$out" "$@"
     echo "$here/$out: $(grep -c '^[a-z].*==' "$here/$out") packages"
 }

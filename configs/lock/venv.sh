@@ -5,9 +5,10 @@ set -eu
 
 venv=${1:?usage: venv.sh directory}
 lock=$(dirname "$0")
+version=$(cat "$lock/../../.python-version")
 
 fit() { # Is it an interpreter that the locked wheels are made for?
-    "$1" -c 'import sys; sys.exit(not sys.version_info >= (3, 11))' 2>/dev/null
+    "$1" --version 2>/dev/null | grep -qF "Python $version."
 }
 
 able() { # Can it make an environment? Debian's cannot without python3-venv.
@@ -20,13 +21,12 @@ die() {
 }
 
 if [ -n "${PYTHON:-}" ]; then
-    fit "$PYTHON" || die "PYTHON=$PYTHON is not a Python 3.11 or newer; name one that is"
+    fit "$PYTHON" || die "PYTHON=$PYTHON is not a Python $version; name one that is"
     python=$PYTHON
 else
     python=
-    # Those with wheels for every package come first: on 3.14 coincurve, which libp2p needs, still wants a C compiler. Of one version, the
-    # system's own comes first: distributions compile it guided by a profile, which pyenv and its like do not by themselves.
-    for candidate in /usr/bin/python3.11 python3.11 /usr/bin/python3.12 python3.12 /usr/bin/python3.13 python3.13 python3 python; do
+    # The system's own comes first: distributions compile it guided by a profile, which pyenv and its like do not by themselves.
+    for candidate in "/usr/bin/python$version" "python$version" python3 python; do
         fit "$candidate" || continue
         python=${python:-$candidate} # so that what is missing is said of the first
         if able "$candidate"; then
@@ -34,12 +34,12 @@ else
             break
         fi
     done
-    [ -n "$python" ] || die "no Python 3.11 or newer found on PATH (python3 is $(python3 --version 2>/dev/null || echo missing));" \
-        "install one, or run make with PYTHON=/path/to/python3.11"
+    [ -n "$python" ] || die "no Python $version found on PATH (python3 is $(python3 --version 2>/dev/null || echo missing));" \
+        "install one, or run make with PYTHON=/path/to/python$version"
 fi
 
 echo "torpor: making $venv with $("$python" --version) ($python)"
-if ! "$python" -m venv "$venv"; then
+if ! "$python" -m venv --clear "$venv"; then
     rm -rf "$venv"
     die "$python cannot make a virtual environment; on Debian and Ubuntu install the package python3-venv"
 fi

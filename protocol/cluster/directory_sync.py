@@ -35,7 +35,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import count
-from typing import TypeVar
 
 from protocol import limits
 from protocol.cluster import digest, directory, keys, known_nodes, quotas, rollback, twins
@@ -50,8 +49,6 @@ from protocol.wire import codec, messages
 from protocol.wire.messages import SYNC_START
 from protocol.wire.records import Attempt, Record, join
 from protocol.wire.rows import NamePromise
-
-_Row = TypeVar("_Row", Record, NamePromise)
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
@@ -182,11 +179,11 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
     turn.send(sender, messages.SyncDone(request.number, next(pages), *store, known, rest))
 
 
-def _filled(rows: Iterable[_Row]) -> Iterator[tuple[_Row, ...]]:
+def _filled[Row: (Record, NamePromise)](rows: Iterable[Row]) -> Iterator[tuple[Row, ...]]:
     """Split the rows into parts that each fill one message, keeping their order. Every part but the
     last has at least ``limits.RECORDS_THAT_FIT`` rows, because older releases rely on getting so
     many."""
-    part: list[_Row] = []
+    part: list[Row] = []
     part_bytes = 0
     for row in rows:
         row_bytes = len(codec.encode(row))

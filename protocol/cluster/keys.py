@@ -13,7 +13,6 @@ keys.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypeVar
 
 from attrs import evolve
 
@@ -26,8 +25,6 @@ from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import KeyUpdate
 from protocol.wire.records import ApiKey, join_keys
-
-T = TypeVar("T")
 
 # --- an operator's commands -----------------------------------------------------------------------
 
@@ -134,7 +131,7 @@ def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
         )
 
 
-def pages(rows: list[T]) -> Iterator[tuple[T, ...]]:
+def pages[T](rows: list[T]) -> Iterator[tuple[T, ...]]:
     for at in range(0, len(rows), limits.KEYS_PAGE):
         yield tuple(rows[at : at + limits.KEYS_PAGE])
 

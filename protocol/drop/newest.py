@@ -7,12 +7,9 @@ module imports nothing of the engine, so that the ``torpor`` command loads it qu
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
-
-K = TypeVar("K")
 
 
-def newest(ends: Mapping[K, Sequence[int]]) -> list[K]:
+def newest[K](ends: Mapping[K, Sequence[int]]) -> list[K]:
     """Return the replicas with the most up-to-date log (Raft, section 5.4.1), in the given order.
 
     ``ends`` has the (term, index) of each replica's last entry, or (0, 0) if it has no log. Such a

@@ -52,9 +52,10 @@ from runtime.common.settings import logs, saved
 from runtime.common.settings.kinds import Address
 from runtime.common.settings.load import Settings
 from runtime.common.settings.sections import GatewaySettings
+from runtime.common.tasks import scans
 from runtime.common.tasks.fleet import QUERY
 from runtime.common.tasks.migrations import REHEARSAL
-from runtime.common.tasks.scans import F, Program, T
+from runtime.common.tasks.scans import Program
 from runtime.node.admin.control import Control
 from runtime.node.admin.feature import add_admin
 from runtime.node.admin.rotation import Rotation, credentials
@@ -450,7 +451,7 @@ async def assemble(
         processes,
     )
 
-    def scanner(program: Program[T, F]) -> Scanner[T, F]:
+    def scanner[T: scans.Task, F: scans.Finding](program: Program[T, F]) -> Scanner[T, F]:
         created = Scanner(
             program,
             node.state,

@@ -154,7 +154,7 @@ class Store:
             raise StoreUnusable(
                 f"{self.path} is damaged or not a Torpor store ({error}); {_REMEDY}"
             ) from None
-        except (StoreUnusable, version_file.WrongRelease):
+        except StoreUnusable, version_file.WrongRelease:
             self._db.close()
             raise
 

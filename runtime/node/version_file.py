@@ -29,7 +29,7 @@ def check(data_dir: Path) -> None:
     row when the store is opened, and the file is then rewritten."""
     try:
         stored = msgspec.json.decode((data_dir / FILE).read_bytes(), type=ClusterVersion)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return
     check_row(stored)
 

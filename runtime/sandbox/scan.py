@@ -20,7 +20,7 @@ from runtime.common.confinement.sql_limits import Limits
 from runtime.common.pages.outer import Damaged
 from runtime.common.pages.vfs import NoRoom
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost
-from runtime.common.tasks.scans import F
+from runtime.common.tasks.scans import Finding
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.errors import NO_MEMORY, Failed, no_room
 
@@ -41,7 +41,9 @@ def receive_files(channel: socket.socket) -> list[int]:
     return socket.recv_fds(channel, 1, _FILES)[1]
 
 
-def examine(connection: Connection, seconds: float, kind: type[F], work: Callable[[F], None]) -> F:
+def examine[F: Finding](
+    connection: Connection, seconds: float, kind: type[F], work: Callable[[F], None]
+) -> F:
     """Create a finding of the class ``kind``, let ``work`` fill it in within ``seconds``, and close
     the connection. Whatever ``work`` writes to the database is discarded. If it fails, the message
     becomes the finding's ``error``."""
@@ -61,6 +63,6 @@ def examine(connection: Connection, seconds: float, kind: type[F], work: Callabl
             finding.error = no_room(error).detail
         except Damaged as damage:
             return kind(error=f"its replica is damaged: {damage}")
-        except (ViewLost, FilesReplaced):
+        except ViewLost, FilesReplaced:
             return kind(error="its files changed while they were read")
     return finding

@@ -73,7 +73,7 @@ def _work(pipe: Connection, run_seed: Runner, inherited: list[Connection]) -> No
         while True:
             for seed in cast("list[int]", pipe.recv()):
                 pipe.send(_run_guarded(run_seed, seed))
-    except (EOFError, BrokenPipeError):
+    except EOFError, BrokenPipeError:
         # The parent has closed the pipe, or has exited.
         return
 
@@ -144,7 +144,7 @@ def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
     when it has few left."""
     try:
         verdict = cast("Verdict", worker.pipe.recv())
-    except (EOFError, ConnectionResetError):
+    except EOFError, ConnectionResetError:
         return None
     worker.last_result_at = time.monotonic()
     worker.todo.popleft()

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from sim import timings
 from sim.rqlite.entries import Batch, Entry, StateRow, Takeover
@@ -32,7 +32,6 @@ Respond = Callable[[Query, Result, list[int], int], None]
 """The callback that ends a query in a session. It gets the query, the result, and for a read the
 table's rows and how many of them the read saw."""
 Call = tuple[Respond, Query]
-_E = TypeVar("_E", bound=Entry)
 
 _POLLS: Final = timings.APPLY_TIMEOUT // LAG
 """How often a member polls its replica for an entry before it gives up."""
@@ -232,7 +231,7 @@ class Writer:
 
         self._send(Takeover(where=batch.epoch), resolved)
 
-    def _send(self, entry: _E, then: Callable[[_E, Outcome], None]) -> None:
+    def _send[E: Entry](self, entry: E, then: Callable[[E, Outcome], None]) -> None:
         self._rqlited.append(self._responded, (then, entry), entry)
 
     def _responded(

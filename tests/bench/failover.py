@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import psutil
 import trio
@@ -26,7 +26,7 @@ from tests.launcher import Node
 from tests.syscalls import frozen
 from tests.waits import until_leader
 
-Action: TypeAlias = Literal["kill", "freeze"]
+type Action = Literal["kill", "freeze"]
 
 DATABASE: Final = "failover"
 STABLE_AFTER: Final = 6.0

@@ -16,7 +16,7 @@ import statistics
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import urlsplit
 
 import anyio.to_process
@@ -25,8 +25,6 @@ import uvloop
 from attrs import Factory, define, evolve, frozen
 
 from tests.bench.figures import BenchFailed
-
-T = TypeVar("T")
 
 ROWS: Final = 1_000
 NUMBER: Final = "<number>"
@@ -214,7 +212,7 @@ async def open_loop(
     return evolve(await pool.finish(), rate=served / elapsed, seconds=elapsed)
 
 
-async def generate(load: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+async def generate[T](load: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     """Run one of the functions above in another process. Raises :class:`BenchFailed`."""
     return await anyio.to_process.run_sync(_run, load, *arguments, cancellable=True)
 

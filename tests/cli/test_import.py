@@ -18,7 +18,6 @@ import trio
 from attrs import evolve
 
 from runtime.common.machine import uploads
-from runtime.common.machine.directories import matching
 from tests.fork_server import run_command
 from tests.gateway.odd_file import contents, the_file
 from tests.launcher import APP, Node, cluster
@@ -145,7 +144,7 @@ def what_fails_changes_nothing(where: Target, place: Path) -> None:
         bring(where, file)
     assert values(where, "SELECT count(*) FROM t") == [1600]
     assert not [
-        *matching(place, "node*/data/.uploads/*/*"),
+        *place.glob("node*/data/.uploads/*/*"),
         *place.glob("node*/data/.history/staged*"),
     ]
 

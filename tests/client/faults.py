@@ -48,9 +48,10 @@ class TimeLimitError(TimeoutError):
 
 
 def _is_a_point(file: str, line: int) -> bool:
-    """A ``with`` line gets a second event between its block and ``__exit__``. Python runs no signal
-    handler there, and an exception would leave a lock held for all later tests of the process."""
-    return file.startswith(PACKAGE) and linecache.getline(file, line).split()[:1] != ["with"]
+    """Python runs no signal handler on the two lines with which ``call_locked`` releases its lock,
+    because no call returns before the release."""
+    releasing = ("if held:", "lock.release()")
+    return file.startswith(PACKAGE) and linecache.getline(file, line).strip() not in releasing
 
 
 class Injection:

@@ -10,6 +10,8 @@ import re
 import select
 import signal
 import socket
+import subprocess
+import sys
 import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -81,7 +83,7 @@ def tap(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Iterator[Tap]:
 def commits(commit: Callable[[], None]) -> bool:
     try:
         commit()
-    except (Conflict, dbapi.OperationalError):
+    except Conflict, dbapi.OperationalError:
         return False
     return True
 
@@ -240,6 +242,30 @@ def time_limit() -> None:
     raise TimeLimitError
 
 
+STORM_OF_SIGNALS = """
+import signal, threading
+from torpor.blocking_io import call_locked
+lock, armed = threading.RLock(), []
+def time_limit(*_):
+    if armed:
+        raise armed.pop()
+signal.signal(signal.SIGALRM, time_limit)
+signal.setitimer(signal.ITIMER_REAL, 1e-4, 1e-4)
+for _ in range(2000):
+    try:
+        armed.append(TimeoutError)
+        while True:
+            call_locked(lock, int)
+    except TimeoutError:
+        assert "unlocked" in repr(lock)
+signal.setitimer(signal.ITIMER_REAL, 0)
+"""
+
+
+def test_no_signal_leaves_a_lock_held() -> None:
+    subprocess.run([sys.executable, "-c", STORM_OF_SIGNALS], check=True)
+
+
 def test_interrupted_read_and_wrong_argument_leave_their_transaction_usable(shop: Shop) -> None:
     with closing(dbapi.connect(shop.url)) as connection, connection:
         connection.execute(INSERT, [1, "work"])
@@ -325,7 +351,7 @@ async def is_cancelled_at(point: int, work: Coroutine[Any, Any, None], *, by_sco
     suspensions = 0
 
     @types.coroutine
-    def counting(cancel: Callable[[], Any]) -> Generator[Any, Any, None]:
+    def counting(cancel: Callable[[], Any]) -> Generator[Any, Any]:
         nonlocal suspensions
         resume = partial(work.send, None)
         with suppress(StopIteration):

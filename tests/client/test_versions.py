@@ -14,20 +14,18 @@ from packaging.version import Version
 ROOT = Path(__file__).parents[2]
 
 
-def locked(lock: str, package: str, python: str) -> Version:
-    """Return the version that a lock installs on this version of Python."""
+def locked(lock: str, package: str) -> Version:
+    """Return the version that a lock installs."""
     text = (ROOT / "configs/lock" / lock).read_text()
-    pins = map(Requirement, re.findall(rf"^({package}==.*) \\$", text, re.MULTILINE))
-    environment = {"python_full_version": python}
-    (pin,) = (pin for pin in pins if not pin.marker or pin.marker.evaluate(environment))
-    return Version(str(pin.specifier).removeprefix("=="))
+    (version,) = re.findall(rf"^{package}==(\S+)", text, re.MULTILINE)
+    return Version(version)
 
 
 @pytest.mark.parametrize("package", ["django", "sqlalchemy"])
 def test_allowed_versions_range_from_the_oldest_lock_to_the_newest_series(package: str) -> None:
     project = tomllib.loads((ROOT / "runtime/client/pyproject.toml").read_text())["project"]
     (allowed,) = project["optional-dependencies"][package]
-    oldest = locked("oldest.txt", package, "3.11.0")
-    newest = locked("dev.txt", package, "3.13.0")
+    oldest = locked("oldest.txt", package)
+    newest = locked("dev.txt", package)
     tested = SpecifierSet(f">={oldest},<{newest.major}.{newest.minor + 1}")
     assert Requirement(allowed).specifier == tested

@@ -13,7 +13,6 @@ import httpx
 import pytest
 import trio
 
-from runtime.common.machine.directories import matching
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
 from tests.launcher import APP, DEBUG, Node, cluster, event
@@ -117,7 +116,7 @@ async def test_R36_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
         secret = key.split("_", 2)[2]
         for node in (first, second, third):
             assert not [line for line in node.lines if secret in str(line)]
-            for path in matching(node.data, "**/*"):
+            for path in node.data.glob("**/*"):
                 with suppress(FileNotFoundError):
                     assert not path.is_file() or secret.encode() not in path.read_bytes(), path
 

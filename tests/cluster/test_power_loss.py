@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from runtime.cli.spawned.cluster import formed, node_rpc
-from runtime.common.machine.directories import matching
 from tests.harness import network
 from tests.launcher import WAIT_TIMEOUT, Node, cluster, cluster_on_disks, cut_power, power_on
 from tests.waits import until_asleep, until_leader
@@ -40,7 +39,7 @@ def finished_snapshots(nodes: list[Node], database: str) -> set[Path]:
     """rqlited notes the size of a snapshot once it has moved the new pages into the snapshot's file."""
     finished = set[Path]()
     for node in nodes:
-        for meta in matching(node.data, f"{node.app}_{database}/*/rqlite/rsnapshots/*/meta.json"):
+        for meta in node.data.glob(f"{node.app}_{database}/*/rqlite/rsnapshots/*/meta.json"):
             with suppress(OSError, ValueError):  # rqlited is writing or moving the file.
                 if json.loads(meta.read_bytes())["Size"]:
                     finished.add(meta)

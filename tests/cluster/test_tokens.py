@@ -85,7 +85,7 @@ def test_R90_a_token_opens_one_database_with_its_scope_on_every_node(three: list
         assert tenant.database("mine").query("SELECT name FROM t").scalar() == "ada"
         with pytest.raises(Forbidden):
             tenant.database("mine").execute(INSERT)
-    forged = jwt.encode(claims | {"scope": "write"}, os.urandom(32), "HS256")
+    forged = jwt.encode(claims | {"scope": "write"}, jwt.Key.from_secret(os.urandom(32)))
     assert kind_of(post(first, forged, "exec", database="mine", sql=INSERT)) == "unauthorized"
     for wrong in ({"scope": "admin"}, {"expires_in": 0}, {"expires_in": "soon"}):
         refused = post(first, first.key, "create-token", database="mine", **wrong)

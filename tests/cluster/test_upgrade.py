@@ -25,6 +25,7 @@ from runtime import __version__
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.cli.spawned.node import Start, command, sections, write_settings
 from runtime.common.trust.key_ring import new_key
+from runtime.node.network import _NOT_INSTALLED
 from runtime.node.rqlited.binary import find_binary
 from runtime.node.store import FILE
 from tests.fork_server import fork
@@ -149,6 +150,8 @@ def previous_release(directory: Path) -> Start:
     (packages,) = directory.glob("lib/python*/site-packages")
     paths = [directory, directory / "runtime" / "client", sysconfig.get_path("purelib")]
     (packages / "release.pth").write_text("".join(f"{path}\n" for path in paths))
+    for unused in _NOT_INSTALLED:
+        (packages / f"{unused}.py").touch()
 
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None

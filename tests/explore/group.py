@@ -7,18 +7,16 @@ running voter with the lowest number leads.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 from attrs import evolve, frozen
-
-T = TypeVar("T")
 
 NOTHING: Final = -1
 """There is no data, or the database file lacks something that is only in its WAL."""
 AWAKE: Final = -2
 
 
-def _put(values: tuple[T, ...], at: int, value: T) -> tuple[T, ...]:
+def _put[T](values: tuple[T, ...], at: int, value: T) -> tuple[T, ...]:
     return (*values[:at], value, *values[at + 1 :])
 
 

@@ -45,7 +45,7 @@ def has(value: Any, expected: Any) -> bool:
     if isinstance(expected, dict):
         return all(has(value[name], wanted) for name, wanted in expected.items())
     if isinstance(expected, list):
-        return len(value) == len(expected) and all(map(has, value, expected))
+        return len(value) == len(expected) and all(map(has, value, expected, strict=True))
     return type(value) is type(expected) and value == expected
 
 

@@ -83,6 +83,8 @@ def the_file(directory: Path) -> bytes:
             f"INSERT INTO boxes VALUES (?{10 * ', ?'})", [(n, *10 * [n]) for n in range(500)]
         )
         made.execute("ANALYZE")
+        # Some builds of SQLite have this table. An import leaves it out, with a warning.
+        made.execute("DROP TABLE IF EXISTS sqlite_stat4")
         made.commit()
     return (directory / "given.db").read_bytes()
 

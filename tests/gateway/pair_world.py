@@ -85,5 +85,5 @@ def exchange(host: str, port: int, request: bytes, context: ssl.SSLContext | Non
             with stream:
                 stream.sendall(request)
                 return stream.recv(4096)
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return b""

@@ -14,6 +14,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
+from runtime.node.network import certificates
+
 _NOW = dt.datetime.now(dt.UTC)
 
 
@@ -49,9 +51,6 @@ class Authority:
     def certificate(self) -> str:
         """Return the authority's own certificate, in PEM."""
         builder = self._builder(self._name, self.key.public_key(), 3650)
-        builder = builder.add_extension(
-            x509.BasicConstraints(ca=True, path_length=None), critical=True
-        )
         return (
             builder.sign(self.key, hashes.SHA256())
             .public_bytes(serialization.Encoding.PEM)
@@ -96,10 +95,7 @@ class Authority:
         self, subject: x509.Name, public: ec.EllipticCurvePublicKey | rsa.RSAPublicKey, days: float
     ) -> x509.CertificateBuilder:
         return (
-            x509.CertificateBuilder()
-            .subject_name(subject)
-            .issuer_name(self._name)
-            .public_key(public)
+            certificates.builder(subject, public, self._name, self.key)
             .serial_number(x509.random_serial_number())
             .not_valid_before(_NOW - dt.timedelta(days=1))
             .not_valid_after(_NOW + dt.timedelta(days=days))

@@ -35,6 +35,8 @@ from typing import Final
 
 import psutil
 
+from runtime.common.machine import memory_files
+
 SIZE: Final = 4 << 30
 """Bytes of a disk by default. Its image is sparse."""
 
@@ -201,7 +203,7 @@ def disk(path: Path, size: int = SIZE, *, can_slow_down: bool = True) -> Generat
     path.mkdir(parents=True)
     image = path.with_name(f"{path.name}.img")
     with ExitStack() as stack:
-        delay = os.memfd_create("delay")
+        delay = memory_files.create("delay")
         stack.callback(os.close, delay)
         made = Disk(path, image, delay)
         made.heal()

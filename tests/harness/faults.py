@@ -15,7 +15,7 @@ import threading
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from itertools import product
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import psutil
 import trio
@@ -28,8 +28,8 @@ from tests.harness.disks import Disk
 from tests.harness.machines import Machine
 from tests.launcher import APP
 
-Target: TypeAlias = Literal["machine", "node", "worker", "relay", "rqlited"]
-DiskFault: TypeAlias = Literal["frozen-disk", "hung-disk", "slow-disk"]
+type Target = Literal["machine", "node", "worker", "relay", "rqlited"]
+type DiskFault = Literal["frozen-disk", "hung-disk", "slow-disk"]
 
 SLOW_FLUSH: Final = 0.5
 """The seconds that a flush takes on a slow disk."""

@@ -16,15 +16,15 @@ import sys
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import psutil
 from attrs import define
 
 from tests.harness import delay_line
 
-Namespace: TypeAlias = Literal["--net", "--mount"]
-Service: TypeAlias = Literal["libp2p", "raft"]
+type Namespace = Literal["--net", "--mount"]
+type Service = Literal["libp2p", "raft"]
 
 _PORTS: Final[Mapping[Service, int]] = {"libp2p": 4001, "raft": 7000}
 _SWITCH: Final = "switch"

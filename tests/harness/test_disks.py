@@ -87,7 +87,7 @@ def test_slow_hung_and_frozen_disks_delay_a_write(tmp_path: Path) -> None:
 def test_power_cut_releases_a_killed_process_that_waits_for_a_sick_disk(tmp_path: Path) -> None:
     with disk(tmp_path / "disk") as own:
         write = ["dd", "if=/dev/zero", f"of={own.path}/file", "oflag=sync"]
-        for kind in get_args(DiskFault):
+        for kind in get_args(DiskFault.__value__):
             with sick_disk(own, kind):
                 writer = psutil.Popen(write)
                 until(lambda writer=writer: writer.status() == psutil.STATUS_DISK_SLEEP)

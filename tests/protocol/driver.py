@@ -14,7 +14,7 @@ Nothing happens by itself, except that peers repeat their heartbeats while time 
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from attrs import Factory, define, evolve
 
@@ -33,8 +33,6 @@ from protocol.wire.versions import NEWEST, ClusterVersion
 from tests.protocol import samples
 from tests.protocol.samples import DATABASE, NODES
 from tests.protocol.values import voters
-
-T = TypeVar("T")
 
 BOOT_TIME = 100_000 * limits.SECOND
 WORKER = 1
@@ -79,11 +77,11 @@ class Output:
         """Whether the engine has written, done, sent and logged nothing."""
         return self == Output()
 
-    def sent(self, kind: type[T]) -> list[T]:
+    def sent[T](self, kind: type[T]) -> list[T]:
         """Return the messages of this kind, whether they were sent to one peer or broadcast."""
         return [message for _, message in self.messages if isinstance(message, kind)]
 
-    def sent_one(self, kind: type[T]) -> T:
+    def sent_one[T](self, kind: type[T]) -> T:
         """Return the message of this kind, of which several peers may have got a copy."""
         messages = self.sent(kind)
         assert messages, f"no {kind.__name__} was sent"
@@ -94,16 +92,16 @@ class Output:
         """Return the recipient of each message of this kind, or None for a broadcast."""
         return [to for to, message in self.messages if isinstance(message, kind)]
 
-    def actions(self, kind: type[T]) -> list[T]:
+    def actions[T](self, kind: type[T]) -> list[T]:
         return [action for action in self.all_actions if isinstance(action, kind)]
 
-    def action(self, kind: type[T]) -> T:
+    def action[T](self, kind: type[T]) -> T:
         """Return the only action of this kind."""
         actions = self.actions(kind)
         assert len(actions) == 1, f"expected one {kind.__name__}: {actions}"
         return actions[0]
 
-    def stored(self, kind: type[T]) -> list[T]:
+    def stored[T](self, kind: type[T]) -> list[T]:
         """Return the rows of this kind that were written to the store."""
         written = [codec.decode_row(write.value) for write in self.writes if write.value]
         return [row for row in written if isinstance(row, kind)]

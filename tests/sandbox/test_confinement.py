@@ -30,9 +30,10 @@ from runtime.common.machine import uploads
 from runtime.common.settings.sections import Settings
 from runtime.common.sql.messages import SandboxJob
 from runtime.common.sql.plans import Plan
+from runtime.common.tasks import scans
 from runtime.common.tasks.fleet import QUERY, Query
 from runtime.common.tasks.migrations import REHEARSAL, Task
-from runtime.common.tasks.scans import F, Program, T
+from runtime.common.tasks.scans import Program
 from runtime.gateway.pool import files, processes
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
 from runtime.node.assembly import confinement_problems
@@ -79,7 +80,9 @@ def run_sql(node: Path, database: Path) -> None:
     asyncio.run(run())
 
 
-async def scan(node: Path, database: Path, program: Program[T, F], task: T) -> F:
+async def scan[T: scans.Task, F: scans.Finding](
+    node: Path, database: Path, program: Program[T, F], task: T
+) -> F:
     sandbox = await scanner.ScanSandbox.start(program, default_limits(node))
     try:
         await sandbox.ready()

@@ -20,7 +20,6 @@ import httpx
 import pytest
 import trio
 
-from runtime.common.machine.directories import matching
 from runtime.common.pages import convert, outer
 from runtime.common.requests.problems import TYPES
 from runtime.sandbox.files.sqlite_file import connected
@@ -109,7 +108,7 @@ def footprints(data: Path) -> set[str]:
     own = {name + suffix for name in ("one", "two") for suffix in ("", ".log", ".replica")}
     strange = {path.name for path in data.iterdir()} - own
     for top in (
-        matching(data, "**/*"),
+        data.glob("**/*"),
         Path.cwd().iterdir(),
         data.parent.iterdir(),
         Path(tempfile.gettempdir()).iterdir(),

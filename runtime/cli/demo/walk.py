@@ -19,7 +19,6 @@ from rich.console import Console  # noqa: TID251 (it prints only its own data)
 
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.cli.spawned.node import SpawnedNode
-from runtime.common.machine.directories import matching
 from runtime.common.machine.ports import can_bind
 
 APP: Final = "demo"
@@ -138,7 +137,7 @@ class Walk:
         files = [
             path
             for node in self.nodes
-            for path in matching(node.data, f"{APP}_{DATABASE}/*/rqlite/**/*")
+            for path in node.data.glob(f"{APP}_{DATABASE}/*/rqlite/**/*")
         ]
         size = sum(path.stat().st_size for path in files if path.is_file())
         remains = f"no process, no socket, no open file, {size // 1024} KiB on disk"

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from fnmatch import fnmatchcase
 from os import PathLike
 from types import TracebackType
-from typing import Literal, Self, TypeVar
+from typing import Literal, Self
 
 from torpor import calls, changes
 from torpor.awaiting_io import (
@@ -52,10 +52,8 @@ from torpor.values import (
 )
 from torpor.wire import client_headers
 
-T = TypeVar("T")
 
-
-async def drive(client: AsyncClient, session: Session, exchange: Exchange[T]) -> T:
+async def drive[T](client: AsyncClient, session: Session, exchange: Exchange[T]) -> T:
     """Run ``exchange``, a generator of the requests of ``session``, and return its result. Each
     request is sent through ``client``, and the response or the error is passed back into it."""
     exchange = session.guard(exchange)
@@ -151,7 +149,7 @@ class AsyncTransaction:
         """
         await self._drive(self._session.rollback())
 
-    async def _drive(self, exchange: Exchange[T]) -> T:
+    async def _drive[T](self, exchange: Exchange[T]) -> T:
         return await self._lock.run(drive, self._client, self._session, exchange)
 
     async def __aenter__(self) -> Self:
@@ -408,7 +406,7 @@ class AsyncDatabase:
         session = TransactionSession(self.name, consistency=consistency, immediate=immediate)
         return AsyncTransaction(self._client, session)
 
-    async def atomically(
+    async def atomically[T](
         self,
         work: Callable[[AsyncTransaction], Awaitable[T]],
         *,
@@ -1091,7 +1089,7 @@ class AsyncClient:
         except NoSuchDatabase:
             return Changes(name, (Batch((Change("drop"),)),), None)
 
-    async def request(self, call: Call[T], timeout: float | None = None) -> T:
+    async def request[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Send a request with failover and retries. All other methods go through this one.
 
         Args:
@@ -1103,7 +1101,7 @@ class AsyncClient:
         """
         return await self._send(call, self._gateways, self.timeout if timeout is None else timeout)
 
-    async def _send(self, call: Call[T], gateways: Gateways, timeout: float) -> T:
+    async def _send[T](self, call: Call[T], gateways: Gateways, timeout: float) -> T:
         exchange = conversation(
             call,
             gateways,

@@ -11,12 +11,10 @@ import contextlib
 import errno
 import socket
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 import anyio.to_thread
-
-T = TypeVar("T")
 
 ROLLBACK_TIMEOUT_S: Final = 1.0
 """Seconds to wait for the rollback when an exception leaves a transaction."""
@@ -28,7 +26,7 @@ class AsyncSessionLock:
     def __init__(self) -> None:
         self._lock = anyio.Lock()
 
-    async def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+    async def run[T](self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         """Call ``function`` when no other task's call is running, and return its result."""
         async with self._lock:
             return await function(*arguments)

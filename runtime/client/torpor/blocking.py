@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from os import PathLike
 from types import TracebackType
-from typing import Literal, Self, TypeVar
+from typing import Literal, Self
 
 from torpor import calls, changes
 from torpor.blocking_io import (
@@ -51,10 +51,8 @@ from torpor.values import (
 )
 from torpor.wire import client_headers
 
-T = TypeVar("T")
 
-
-def drive(client: Client, session: Session, exchange: Exchange[T]) -> T:
+def drive[T](client: Client, session: Session, exchange: Exchange[T]) -> T:
     """Run ``exchange``, a generator of the requests of ``session``, and return its result. Each
     request is sent through ``client``, and the response or the error is passed back into it."""
     exchange = session.guard(exchange)
@@ -150,7 +148,7 @@ class Transaction:
         """
         self._drive(self._session.rollback())
 
-    def _drive(self, exchange: Exchange[T]) -> T:
+    def _drive[T](self, exchange: Exchange[T]) -> T:
         return self._lock.run(drive, self._client, self._session, exchange)
 
     def __enter__(self) -> Self:
@@ -403,7 +401,7 @@ class Database:
         session = TransactionSession(self.name, consistency=consistency, immediate=immediate)
         return Transaction(self._client, session)
 
-    def atomically(
+    def atomically[T](
         self,
         work: Callable[[Transaction], T],
         *,
@@ -1079,7 +1077,7 @@ class Client:
         except NoSuchDatabase:
             return Changes(name, (Batch((Change("drop"),)),), None)
 
-    def request(self, call: Call[T], timeout: float | None = None) -> T:
+    def request[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Send a request with failover and retries. All other methods go through this one.
 
         Args:
@@ -1091,7 +1089,7 @@ class Client:
         """
         return self._send(call, self._gateways, self.timeout if timeout is None else timeout)
 
-    def _send(self, call: Call[T], gateways: Gateways, timeout: float) -> T:
+    def _send[T](self, call: Call[T], gateways: Gateways, timeout: float) -> T:
         exchange = conversation(
             call,
             gateways,

@@ -15,12 +15,10 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from torpor.errors import Problem, Refused
 from torpor.sockets import poll
-
-T = TypeVar("T")
 
 wait_for = poll
 
@@ -47,6 +45,20 @@ class Permits:
             held.extend(map(operator.call, [take]))
 
 
+def call_locked[T](lock: threading.RLock, function: Callable[[], T]) -> T:
+    """Call ``function`` while holding ``lock``, and return its result.
+
+    A ``with`` statement would not do. On Python 3.14, an exception from a signal handler can come
+    just after its ``__enter__``, and leave the lock held (python/cpython#148874)."""
+    held: list[bool] = []
+    try:
+        held.extend(map(operator.call, [lock.acquire]))  # The reason is given in Permits.acquire.
+        return function()
+    finally:
+        if held:
+            lock.release()
+
+
 class SessionLock:
     """Makes the threads that share a session take turns."""
 
@@ -58,18 +70,21 @@ class SessionLock:
         """The latest call of each process, as a generator. The interpreter knows whether a
         generator is running, while an exception could leave a flag of ours set for ever."""
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call ``function`` when no other thread's call is running, and return its result.
 
         Raises :class:`Refused` if a call of this same thread is running, because waiting would
         never end. A signal handler or another greenlet can be such a caller."""
         pid = os.getpid()
-        with self._locks.setdefault(pid, threading.RLock()):
+
+        def call() -> T:
             if pid in self._calls and self._calls[pid].gi_running:
                 raise Refused(Problem("in-use", "this connection is busy with another statement"))
             self._calls[pid] = (function(*arguments) for _ in range(1))
             (result,) = self._calls[pid]
             return result
+
+        return call_locked(self._locks.setdefault(pid, threading.RLock()), call)
 
 
 def sleep(seconds: float) -> None:

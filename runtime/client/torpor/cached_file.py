@@ -249,9 +249,9 @@ class CachedFile:
                 )  # SQLite would ignore an unused one that cannot be sent.
             self._reader = self._reader or _Reader(self._file)
             rows = self._reader.read(sql, args)
-        except (apsw.Error, UnicodeError):
+        except apsw.Error, UnicodeError:
             return None
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             if isinstance(args, dict):
                 return None
             raise  # This comes from a signal handler.

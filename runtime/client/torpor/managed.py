@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Literal
 
 import orjson
 from attrs import field, frozen
@@ -18,21 +18,19 @@ from attrs import field, frozen
 from torpor import calls
 from torpor.calls import Call
 
-T = TypeVar("T")
-
-Scope: TypeAlias = Literal["read", "write", "admin", "operator"]
-Idle: TypeAlias = "float | Literal['never', 'default']"
-Limit: TypeAlias = "int | Literal['none', 'default'] | None"
-Folder: TypeAlias = "str | os.PathLike[str]"
-Figure: TypeAlias = Literal["requests", "errors", "seconds", "mean_seconds", "max_seconds"]
-Force: TypeAlias = Literal["running", "lose-writes"]
+type Scope = Literal["read", "write", "admin", "operator"]
+type Idle = float | Literal["never", "default"]
+type Limit = int | Literal["none", "default"] | None
+type Folder = str | os.PathLike[str]
+type Figure = Literal["requests", "errors", "seconds", "mean_seconds", "max_seconds"]
+type Force = Literal["running", "lose-writes"]
 
 
-def _converter(kind: type[T]) -> Callable[[Any], T]:
+def _converter[T](kind: type[T]) -> Callable[[Any], T]:
     return lambda item: item if isinstance(item, kind) else calls.from_json(kind, item)
 
 
-def _tuple_converter(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
+def _tuple_converter[T](kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
     return lambda items: tuple(map(_converter(kind), items))
 
 
@@ -458,20 +456,20 @@ class MigrationStatus:
 
 
 @frozen
-class Page(Generic[T]):
+class Page[T]:
     """Part of a listing. ``next_cursor`` is None on the last page."""
 
     items: tuple[T, ...]
     next_cursor: str | None
 
 
-def get(path: str, kind: type[T], **arguments: object) -> Call[T]:
+def get[T](path: str, kind: type[T], **arguments: object) -> Call[T]:
     return calls.manage(
         "GET", path, arguments, lambda body: calls.from_json(kind, orjson.loads(body))
     )
 
 
-def page(path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
+def page[T](path: str, kind: type[T], **arguments: object) -> Call[Page[T]]:
     def read(body: bytes) -> Page[T]:
         members = orjson.loads(body)
         return Page(_tuple_converter(kind)(members["items"]), members["next_cursor"])
@@ -552,7 +550,7 @@ def _raise(error: OSError) -> None:
     raise error
 
 
-def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) -> Call[T]:
+def with_files[T](path: str, kind: type[T], folder: Folder, **arguments: object) -> Call[T]:
     arguments["files"] = migration_files(folder)
     return calls.manage(
         "POST", path, arguments, lambda body: calls.from_json(kind, orjson.loads(body))

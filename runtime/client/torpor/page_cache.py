@@ -22,16 +22,15 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from attrs import Factory, define
 
 from torpor import cached_file
+from torpor.blocking_io import call_locked
 from torpor.cached_file import SQLITE_BUILD, CachedFile
 from torpor.calls import CacheRequest, CacheUpdate
 from torpor.values import Arguments, Rows
-
-T = TypeVar("T")
 
 DEFAULT_BYTES: Final = 64 << 20
 _ENTRY_BYTES: Final = 2 << 10
@@ -164,15 +163,18 @@ class _Process:
         self.misses = 0
         self.size = 0
 
-    def locked(self, function: Callable[..., T], *arguments: Any) -> T | None:
+    def locked[T](self, function: Callable[..., T], *arguments: Any) -> T | None:
         """Call a function while no other uses the cache, and return its result. Returns None to a
         signal handler that has interrupted such a function."""
-        with self.lock:
+
+        def call() -> T | None:
             if self._call.gi_running:
                 return None
             self._call = (function(*arguments) for _ in range(1))
             (result,) = self._call
             return result
+
+        return call_locked(self.lock, call)
 
     def entry(self, identity: Hashable) -> _Entry:
         if (entry := self.entries.get(identity)) is None:

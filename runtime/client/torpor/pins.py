@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import socket
 import ssl
-from typing import Any, Final
+from typing import Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -36,10 +36,7 @@ def presented(host: str, port: int) -> str:
         socket.create_connection((host, port), TIMEOUT_S) as plain,
         context.wrap_socket(plain, server_hostname=host) as connection,
     ):
-        # `get_unverified_chain` is public only since Python 3.13. pip's truststore reaches it
-        # through the same private attribute.
-        inner: Any = getattr(connection, "_sslobj")  # noqa: B009
-        return inner.get_unverified_chain()[-1].public_bytes()
+        return ssl.DER_cert_to_PEM_cert(connection.get_unverified_chain()[-1])
 
 
 def rejection(host: str, port: int, authority: str) -> str:

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 import orjson
 from attrs import evolve, frozen
@@ -34,8 +34,6 @@ from torpor.calls import Call
 from torpor.errors import PREFIX, Problem, error_of
 from torpor.routes import Name, Routes
 from torpor.wire import address_of
-
-T = TypeVar("T")
 
 _TRANSIENT_PROBLEMS: Final = frozenset(
     {
@@ -127,7 +125,7 @@ class Rested:
     now: float
 
 
-Conversation: TypeAlias = Generator[Send | Pause, Answered | Failed | Rested, T]
+type Conversation[T] = Generator[Send | Pause, Answered | Failed | Rested, T]
 
 
 class Gateways:
@@ -207,7 +205,7 @@ class Gateways:
         self._failed[peer] = now + AVOIDED
 
 
-def conversation(
+def conversation[T](
     call: Call[T],
     gateways: Gateways,
     *,
@@ -329,12 +327,12 @@ def _rank_by_information(problem: Problem) -> int:
     )
 
 
-def _decode_result(call: Call[T], peer: str, answer: Answered) -> T:
+def _decode_result[T](call: Call[T], peer: str, answer: Answered) -> T:
     """Decode the call's result from a successful response. A body that cannot be decoded did not
     come from a gateway, and raises an error of the type ``not-understood``."""
     try:
         return call.read(answer.body)
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         detail = f"{peer}: the response is not from a Torpor gateway: check the address"
         problem = Problem("not-understood", detail, 502, may_have_committed=call.writes)
         raise error_of(evolve(problem, idempotency_key=call.idempotency_key)) from None
@@ -370,7 +368,7 @@ def problem_of(answer: Answered, *, is_write: bool) -> Problem:
         may_have_committed = document.get("may_have_committed") is True
         code = document.get("code")
         limit = document.get("limit")
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         is_from_gateway = may_have_committed = False
         kind = detail = request_id = code = limit = None
     if kind is None or detail is None or not is_from_gateway:

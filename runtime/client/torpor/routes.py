@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 NODE: Final = b"x-torpor-node"
 LEADER: Final = b"x-torpor-leader"
@@ -21,7 +21,7 @@ node."""
 DATABASES: Final = 10_000
 """The leaders of at most this many databases are remembered."""
 
-Name: TypeAlias = tuple[str | None, str]
+type Name = tuple[str | None, str]
 """A database's application, and its name."""
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Generator
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from attrs import frozen
 
-Progress: TypeAlias = Callable[[int], object]
+type Progress = Callable[[int], object]
 """A callback that is called before each piece is sent, with the number of bytes up to the end of
 that piece."""
 

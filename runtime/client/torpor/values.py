@@ -11,15 +11,15 @@ import base64
 import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 import orjson
 from attrs import field, frozen
 
-Value: TypeAlias = int | float | str | bytes | None
+type Value = int | float | str | bytes | None
 """A value that SQLite can store, as it appears in a result row or as an argument of a statement."""
-Row: TypeAlias = tuple[Value, ...]
-Arguments: TypeAlias = Sequence[Any] | Mapping[str, Any] | None
+type Row = tuple[Value, ...]
+type Arguments = Sequence[Any] | Mapping[str, Any] | None
 """The arguments of a statement: a sequence for ``?``, or a mapping for ``:name``. Besides the types
 of :data:`Value`, bool, bytearray and memoryview are allowed."""
 

@@ -155,7 +155,7 @@ class Response:
         while piece := stream.read() if self.status else stream.readline():
             try:
                 self._parser.feed_data(piece)
-            except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+            except httptools.HttpParserError, httptools.HttpParserUpgrade:
                 self._events.append("invalid")
             if self._events:
                 self._handle_events()

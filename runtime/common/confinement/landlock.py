@@ -115,7 +115,7 @@ def _all_rights(version: int) -> int:
 def _allow(ruleset: int, path: Path, rights: int) -> None:
     try:
         fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     try:
         if not stat.S_ISDIR(os.fstat(fd).st_mode):

@@ -9,7 +9,7 @@ from typing import Final
 _CLOSE_ON_EXEC: Final = 1
 _memfd_create: Final = ctypes.CDLL(None, use_errno=True).memfd_create
 """The C library's ``memfd_create``. Python has ``os.memfd_create`` only if it was built against
-glibc 2.27 or later, and conda-forge's Python 3.13 was not."""
+glibc 2.27 or later, and conda-forge's Python is not."""
 
 
 def create(name: str) -> int:

@@ -137,7 +137,7 @@ def send(who: Identity, number: signal.Signals) -> bool:
         return False
     try:
         os.kill(who.pid, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return False
     return True
 
@@ -185,7 +185,7 @@ def anonymous_bytes(pid: int) -> int:
     """Return the resident memory of a process without its mapped files, or 0 if it has exited."""
     try:
         _, resident, mapped, *_ = Path(f"/proc/{pid}/statm").read_bytes().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return (int(resident) - int(mapped)) * os.sysconf("SC_PAGE_SIZE")
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -14,15 +13,13 @@ import trio
 from runtime.common.machine import threads
 from runtime.common.machine.directories import write_atomic
 
-T = TypeVar("T")
 
-
-def read(path: Path, kind: type[T]) -> T:
+def read[T](path: Path, kind: type[T]) -> T:
     """Decode a JSON file as ``kind``. Returns ``kind()`` if the file is missing, unreadable or
     damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (OSError, ValueError, msgspec.MsgspecError):
+    except OSError, ValueError, msgspec.MsgspecError:
         return kind()
 
 

@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import Any, Final, NamedTuple, TypeVar, TypeVarTuple
+from typing import Any, Final, NamedTuple
 
 import trio
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 
 class Threads(NamedTuple):
@@ -27,7 +24,7 @@ _OF_TRIO: Final = Threads(trio.to_thread.run_sync, trio.from_thread.check_cancel
 CURRENT: Final = ContextVar("threads", default=_OF_TRIO)
 
 
-async def run(
+async def run[*Arguments, T](
     work: Callable[[*Arguments], T],
     *arguments: *Arguments,
     limiter: trio.CapacityLimiter | None = None,

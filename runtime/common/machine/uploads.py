@@ -15,8 +15,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from runtime.common.machine.directories import matching
-
 DIRECTORY: Final = ".uploads"
 """The name of the folder for uploads, in the data directory."""
 UPLOADED: Final = "uploaded"
@@ -46,7 +44,7 @@ def place(uploads: Path) -> Generator[Path]:
 def sweep(uploads: Path) -> None:
     """Delete the directories that no worker has locked. An empty directory is left alone, because
     its worker may be about to lock it."""
-    for path in {file.parent for file in matching(uploads, "*/*")}:
+    for path in {file.parent for file in uploads.glob("*/*")}:
         with suppress(OSError), _locked(path):
             shutil.rmtree(path)
 

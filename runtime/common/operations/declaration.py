@@ -14,7 +14,7 @@ The docstrings of arguments and results appear in the OpenAPI document.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, Final, Generic, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -27,7 +27,6 @@ PAGE: Final = 250
 COPY_S: Final = 3600.0
 """The timeout of an operation that may copy whole databases, in seconds."""
 
-A = TypeVar("A", bound=Struct)
 
 Text = Annotated[str, Meta(max_length=128)]
 Count = Annotated[int, Meta(ge=1, lt=2**62)]
@@ -157,7 +156,7 @@ OPERATOR: Final = Identity(LOCAL, "", "operator")
 operator."""
 
 
-class Operation(Struct, Generic[A], frozen=True, kw_only=True):
+class Operation[A: Struct](Struct, frozen=True, kw_only=True):
     """The declaration of an operation whose arguments have the type ``A``."""
 
     name: str
@@ -236,7 +235,7 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
         return "POST" if self.changes else "GET"
 
 
-def authorized(operation: Operation[A], caller: Identity, arguments: A) -> A:
+def authorized[A: Struct](operation: Operation[A], caller: Identity, arguments: A) -> A:
     """Check that ``caller`` may call the operation with these arguments, and return the arguments.
     For an application's admin key, their ``app`` is set to that application.
 

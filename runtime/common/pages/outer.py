@@ -434,5 +434,5 @@ def _read_state(leaf: bytes) -> State:
             values.append(None if not kind else value + (kind == 9))
             at += _INTEGER_BYTES[kind]
         return State(*values)
-    except (IndexError, TypeError):
+    except IndexError, TypeError:
         raise Damaged("its table of state is malformed") from None

@@ -185,7 +185,7 @@ def _read_meta(path: Path) -> dict[str, Any] | None:
     try:
         meta = json.loads(path.joinpath(META).read_bytes())
         return meta if isinstance(meta["Term"], int) and isinstance(meta["Index"], int) else None
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
 
 

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from attrs import define
 from cachetools import LRUCache
-
-Key = TypeVar("Key", bound=Hashable)
 
 
 @define
@@ -19,7 +17,7 @@ class _Bucket:
     """When ``tokens`` was last brought up to date, in seconds."""
 
 
-class Rates(Generic[Key]):
+class Rates[Key: Hashable]:
     """A token bucket for each key, which gains ``rate`` tokens a second, up to ``burst``. Times are
     in seconds. With more than ``max_keys`` buckets, the least recently used one is evicted, which
     has normally refilled by then."""

@@ -9,7 +9,7 @@ import ipaddress
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from attrs import field, frozen
 
@@ -18,8 +18,6 @@ from runtime.common.settings.file import Location, Value
 from runtime.common.settings.node_names import NAME
 from torpor import units
 from torpor.units import format_duration, format_size
-
-T = TypeVar("T")
 
 _LABEL: Final = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 HOST: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(?:\.{_LABEL})*")
@@ -39,7 +37,7 @@ class InvalidValue(ValueError):
 
 
 @frozen
-class Kind(Generic[T]):
+class Kind[T]:
     """A type of setting. ``name`` describes it on the reference page, ``read`` validates and
     converts a parsed value, and ``write`` formats a value as YAML. ``collection`` is true for lists
     and mappings."""
@@ -50,7 +48,7 @@ class Kind(Generic[T]):
     collection: bool = False
 
 
-def setting(kind: Kind[T], default: T, text: str, *, scope: Literal["node", "cluster"]) -> T:
+def setting[T](kind: Kind[T], default: T, text: str, *, scope: Literal["node", "cluster"]) -> T:
     """Declare a field of a section. ``text`` is its description on the reference page.
 
     Every rolling change gives the nodes different values for a while, so no setting may be unsafe
@@ -319,7 +317,7 @@ def _multiaddr(value: Value, *, peer: bool) -> str:
     return text
 
 
-def list_of(read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T, ...]]:
+def list_of[T](read: Callable[[Value], T], what: str) -> Callable[[Value], tuple[T, ...]]:
     """Return a function that reads a YAML list without duplicates, and converts each item with
     ``read``. ``what`` names the items in error messages."""
 

@@ -98,7 +98,7 @@ def _check_certificate(pem: bytes) -> None:
         raise InvalidPair("certificate", f"holds no certificate in PEM ({_BEGIN.decode()})")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_verify_locations(cadata=pem.decode("ascii"))
-    except (ssl.SSLError, UnicodeDecodeError):
+    except ssl.SSLError, UnicodeDecodeError:
         raise InvalidPair("certificate", "holds a certificate that cannot be read") from None
 
 

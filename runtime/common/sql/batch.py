@@ -299,7 +299,7 @@ def _packed(edits: Edits) -> tuple[bytes, str]:
     than many short ones, and than a long statement, which it would compress."""
     if len(edits) + sum(map(len, edits.values())) >= 2 * STAGE_BYTES:
         raise Invalid("the edits should have been divided into stages")
-    if not all(map(is_valid_edit, edits, edits.values())):
+    if not all(map(is_valid_edit, edits, edits.values(), strict=True)):
         raise Invalid("an edit is outside its page")
     ranges: list[str] = []
     start = 1

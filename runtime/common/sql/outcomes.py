@@ -32,7 +32,7 @@ def stored(entry: tuple[str, bytes], digest: str) -> Outcome:
         outcome = decode(
             decompress(entry[1], "zlib", OUTCOME_BYTES) if is_compressed else entry[1], Outcome
         )
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         outcome = Outcome()
     outcome.repeated = True
     return outcome

@@ -4,7 +4,7 @@ sandboxes without changing them, and the types of a scan's results."""
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from attrs import define, frozen
 from msgspec import Struct
@@ -44,12 +44,8 @@ class Finding(Struct):
     success."""
 
 
-T = TypeVar("T", bound=Task)
-F = TypeVar("F", bound=Finding)
-
-
 @frozen(kw_only=True)
-class Program(Generic[T, F]):
+class Program[T: Task, F: Finding]:
     """Declares one kind of scan: the code that its sandboxes run, and the types of its task and its
     results."""
 
@@ -67,7 +63,7 @@ class Program(Generic[T, F]):
 
 
 @define
-class Report(Generic[F]):
+class Report[F: Finding]:
     """The result of a scan."""
 
     databases: list[F]

@@ -17,7 +17,6 @@ worker starts a tenth faster.
 from __future__ import annotations
 
 import hmac
-import importlib
 import math
 import secrets
 from collections.abc import Callable
@@ -74,9 +73,10 @@ def signing_key(secret: bytes) -> bytes:
     return hmac.digest(secret, b"torpor tokens 1", "sha256")
 
 
-def verification_key(algorithm: str, data: bytes) -> Any:
+def verification_key(algorithm: str, data: bytes) -> jwt.Key:
     """Return the key that verifies signatures. Raises :class:`BadKey` if ``data`` does not fit the
     algorithm. Above all, this check prevents a public key from being used as an HS256 secret."""
+    import jwt
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
     from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
@@ -87,14 +87,17 @@ def verification_key(algorithm: str, data: bytes) -> Any:
             raise BadKey("it is not a public key in PEM (openssl pkey -pubout makes one)") from None
         if not isinstance(key, Ed25519PublicKey):
             raise BadKey("EdDSA needs an Ed25519 key (openssl genpkey -algorithm ed25519)")
-        return key
+        return jwt.Key.load(key, algorithm)
     if b"-----BEGIN" in data:
         raise BadKey("it holds a key in PEM, but HS256 needs a shared secret")
     if len(data) < LEAST_SECRET:
         raise BadKey(
             f"a secret for HS256 must have at least {LEAST_SECRET} bytes (openssl rand -hex 32)"
         )
-    return data
+    try:
+        return jwt.Key.load(data, algorithm)
+    except jwt.InvalidKeyError:
+        raise BadKey("it holds a key or a certificate, but HS256 needs a shared secret") from None
 
 
 @frozen
@@ -121,9 +124,6 @@ class Tokens:
         wall: Callable[[], float],
         keys: tuple[TokenKey, ...] = (),
     ) -> None:
-        if issuers:
-            # Import the library now, so that the first request with a token does not wait for it.
-            importlib.import_module("jwt")
         self._issuers = [
             (issuer, verification_key(issuer.algorithm, issuer.key)) for issuer in issuers
         ]
@@ -164,7 +164,7 @@ class Tokens:
         timed = claims if expires is None else claims | {"exp": expires}
         own = self._keys[-1]
         headers = {"secret": own.secret} if own.secret else None
-        return jwt.encode(timed, own.key, _OWN.algorithm, headers), expires
+        return jwt.encode(timed, jwt.Key.from_secret(own.key), _OWN.algorithm, headers), expires
 
     def verified(self, token: str) -> Verified:
         """Verify a token's signature and times, and return its caller. Revocation is not checked
@@ -182,7 +182,9 @@ class Tokens:
         )
         if own is None and "secret" in header:
             raise UnknownSecret
-        issuers = self._issuers if own is None else [*self._issuers, (_OWN, own.key)]
+        issuers = self._issuers
+        if own is not None:
+            issuers = [*issuers, (_OWN, jwt.Key.from_secret(own.key))]
         candidates = [
             candidate for candidate in issuers if candidate[0].algorithm == header.get("alg")
         ]

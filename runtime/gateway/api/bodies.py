@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from functools import cache
 from itertools import islice
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -408,8 +408,6 @@ class Problem(Struct, frozen=True):
     limit: str | msgspec.UnsetType = msgspec.UNSET
 
 
-T = TypeVar("T")
-
 ALLOCATIONS: Final = 1 << 20
 """The most arrays, objects and members of objects in one body."""
 VALUES: Final = 1 << 22
@@ -440,7 +438,7 @@ def _check_count(body: bytes, marks: bytes, limit: int, what: str) -> None:
         raise ApiError("too-large", detail, limit="body")
 
 
-def decode(body: bytes, kind: type[T]) -> T:
+def decode[T](body: bytes, kind: type[T]) -> T:
     """Decode a body into this type. Raises :class:`ApiError`."""
     check_allocations(body)
     try:
@@ -449,7 +447,7 @@ def decode(body: bytes, kind: type[T]) -> T:
         raise ApiError("bad-request", f"the body is not understood: {error}") from None
 
 
-def parameters(body: bytes, kind: type[T]) -> T:
+def parameters[T](body: bytes, kind: type[T]) -> T:
     """Decode a URL's query parameters, given as a JSON object of strings, into ``kind``. Strings
     are converted to numbers and booleans where that type needs them. Raises :class:`ApiError`."""
     try:
@@ -459,5 +457,5 @@ def parameters(body: bytes, kind: type[T]) -> T:
 
 
 @cache
-def _decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
+def _decoder[T](kind: type[T]) -> msgspec.json.Decoder[T]:
     return msgspec.json.Decoder(kind)

@@ -10,7 +10,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import Enum
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import orjson
 from attrs import field, frozen
@@ -23,10 +23,11 @@ from runtime.common.requests.problems import NODE, RETRY_AFTER, ApiError
 from runtime.common.requests.shares import Shares
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
 
-R = TypeVar("R", bound=ClientRequest)
-Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]
+type Identify[R: ClientRequest] = Callable[
+    [R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]
+]
 """Finds the caller of a request and the handler that answers it. Raises :class:`ApiError`."""
-SendError = Callable[[R, ApiError], Awaitable[None]]
+type SendError[R: ClientRequest] = Callable[[R, ApiError], Awaitable[None]]
 """Sends an error response in the dialect of the request."""
 
 DATABASE: Final = (

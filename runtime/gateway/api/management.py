@@ -10,14 +10,15 @@ from __future__ import annotations
 
 import asyncio
 from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import msgspec
 import orjson
+from msgspec import Struct
 
 from runtime.common.channel.worker_config import WorkerConfig
-from runtime.common.operations.declaration import A, Named, Operation, Target
+from runtime.common.operations.declaration import Named, Operation, Target
 from runtime.common.operations.registry import OPERATIONS
 from runtime.common.requests.calls import Call, checked
 from runtime.common.requests.problems import ApiError
@@ -32,8 +33,6 @@ from runtime.gateway.routing.queues import Queues
 LONGEST_REST_S: Final = 0.25
 """After a management operation below ``/v1/admin/``, the same caller's next request for it waits
 for as long as the last one took, but at most this long. Operators and long polls are exempt."""
-
-N = TypeVar("N", bound=Named)
 
 
 class Management:
@@ -126,7 +125,7 @@ class Management:
             example=operation.example,
         )
 
-    async def on_database(
+    async def on_database[N: Named](
         self, operation: Operation[N], call: Call, options: N, incarnation: str = ""
     ) -> bytes:
         """Have the node run an operation on a database, and return the body of the response. This
@@ -169,7 +168,7 @@ class Management:
         self._storage.check_quota(call.app)
 
 
-def _decoded(operation: Operation[A], body: bytes) -> A:
+def _decoded[A: Struct](operation: Operation[A], body: bytes) -> A:
     decode = bodies.decode if operation.changes else bodies.parameters
     return decode(body, operation.takes)
 

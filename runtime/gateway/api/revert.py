@@ -11,7 +11,7 @@ See ``specs/design/history.md#reverts``."""
 from __future__ import annotations
 
 import asyncio
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from attrs import define, field
@@ -40,8 +40,6 @@ from runtime.gateway.database.gates import Permit
 from runtime.gateway.database.write_lock import description_of, effect_of
 from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restarted, restrict
 from runtime.gateway.routing.router import Local, Router
-
-T = TypeVar("T")
 
 _POLL_S: Final = 0.02
 _NOT_STORED: Final = Failure("conflict", "the idempotency key is new")
@@ -250,14 +248,14 @@ class _Revert:
         )
 
 
-def _result(reply: Reply, kind: type[T]) -> T:
+def _result[T](reply: Reply, kind: type[T]) -> T:
     """Decode the sandbox's reply to one step of a revert as ``kind``. Raises :class:`ApiError` if
     the step has failed, and :class:`Crashed` if the reply is malformed."""
     outcome = reply.outcomes[0]
     statements.check((), outcome)
     try:
         return msgspec.json.decode(outcome.results[0].json(), type=kind)
-    except (IndexError, msgspec.MsgspecError):
+    except IndexError, msgspec.MsgspecError:
         raise Crashed(late=False) from None
 
 

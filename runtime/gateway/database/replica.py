@@ -32,7 +32,7 @@ import functools
 import math
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import orjson
 
@@ -83,8 +83,6 @@ _WEAK: Final = "/db/query?level=weak&noparse"
 _TRIVIAL_QUERY: Final = b'["SELECT 1"]'
 _WRITER_STATE: Final = orjson.dumps([batch.WRITER_STATE])
 _STATUS_ERRORS: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
-
-T = TypeVar("T")
 
 
 class Differs(Retry):
@@ -223,7 +221,7 @@ class Replica:
             response = await self.post(permit, target, command, deadline)
         return results_of_batch(response)
 
-    async def while_applying(
+    async def while_applying[T](
         self,
         request: Coroutine[Any, Any, T],
         seconds: float,

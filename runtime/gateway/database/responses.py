@@ -48,7 +48,7 @@ def results_of(response: Response) -> list[dict[str, Any]]:
         error = document.get("error")
         results: list[Any] = [] if error else document["results"]
         is_valid = bool(results) and {*map(type, results)} <= {dict}
-    except (ValueError, LookupError, AttributeError, TypeError):
+    except ValueError, LookupError, AttributeError, TypeError:
         error = ""
         results = []
         is_valid = False

@@ -140,7 +140,7 @@ class Listener:
                 return
             try:
                 accepted, _address = self._listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 # Another worker has accepted the connection, or the client has left.
                 return
             except OSError as error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 FRESH_S: Final = (0.5, 5.0)
 """The shortest and the longest time for which a response is reused, in seconds."""
@@ -17,10 +17,8 @@ REUSE_FACTOR: Final = 10
 """A response is reused for this many times as long as it took to produce, within the bounds of
 :data:`FRESH_S`."""
 
-T = TypeVar("T")
 
-
-class Shared(Generic[T]):
+class Shared[T]:
     """Caches the result of ``make``, so that concurrent and closely following callers share one
     call. A failure is cached too, so that requests do not queue behind a stalled node."""
 

@@ -52,7 +52,7 @@ async def build(
     try:
         return msgspec.json.decode(findings, type=Findings)
     # A hostile file may have gained control of the sandbox, and sent anything.
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         raise ApiError("invalid-file", "the file's check has given no valid result") from None
 
 
@@ -107,5 +107,5 @@ async def exported(paths: Sequence[str], *, as_sql: bool = False) -> BinaryIO:
             if damage:
                 raise ApiError("storage-failed", damage.decode(errors="replace"))
             return into.open("rb")
-    except (OSError, Ended):
+    except OSError, Ended:
         raise ApiError("unavailable", "the file could not be written on this node") from None

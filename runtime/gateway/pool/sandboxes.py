@@ -179,7 +179,7 @@ class Sandbox:
                         deadline = max(deadline, call.deadline)
                 else:
                     raise Ended
-        except (Ended, msgspec.MsgspecError, TimeoutError):
+        except Ended, msgspec.MsgspecError, TimeoutError:
             raise account.problem or Crashed(late=loop.time() >= deadline) from None
         except OSError as error:
             unreadable = ApiError(

@@ -106,6 +106,6 @@ class StallDetector:
     async def _probe(self, url: str) -> bool:
         try:
             await self._probes.send(url, PROBE, None, _PROBE_BYTES)
-        except (NotSent, Broken):
+        except NotSent, Broken:
             return False
         return True

@@ -28,10 +28,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import structlog
 import trio
+from msgspec import Struct
 
 from runtime.common.channel import frames
 from runtime.common.operations import declaration as operations
-from runtime.common.operations.declaration import OPERATOR, A, Identity, Operation, Rejected, Target
+from runtime.common.operations.declaration import OPERATOR, Identity, Operation, Rejected, Target
 from runtime.common.operations.registry import OPERATIONS
 from runtime.node.services.audit import AuditLog
 from runtime.node.services.local_node import LocalNode
@@ -269,7 +270,7 @@ async def _abandon_at_hangup(stream: trio.SocketStream, request: Request) -> Non
     request.abandon()
 
 
-def _validated(fields: Mapping[str, Any], kind: type[A]) -> A:
+def _validated[A: Struct](fields: Mapping[str, Any], kind: type[A]) -> A:
     try:
         return msgspec.convert(fields, kind, strict=False)
     except msgspec.ValidationError as error:
@@ -315,5 +316,5 @@ async def _read_request(stream: trio.SocketStream) -> dict[str, Any]:
             raise Rejected(f"a request is one line of JSON, of at most {LINE >> 20} MiB")
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         raise Rejected("a request is one JSON object on one line") from None

@@ -156,6 +156,6 @@ def _rows(name: str, finding: QueryFinding) -> DatabaseRows:
         return DatabaseRows(name, error=finding.error)
     try:
         result = msgspec.json.decode(finding.result, type=_Result)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         return DatabaseRows(name, error="the node that read it gave no result")
     return DatabaseRows(name, result.columns, result.types, result.collations, result.rows)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import structlog
@@ -42,8 +42,6 @@ from runtime.node.rqlited import raft_log
 from runtime.node.rqlited.bootstrap import LOWEST_INDEX
 from runtime.node.rqlited.http import RqliteError
 from runtime.node.rqlited.running import Run
-
-T = TypeVar("T")
 
 THREADS: Final = 8
 """The size of each of the archiver's two thread pools. One is for short work, and the other for
@@ -127,12 +125,12 @@ class Archiver:
             raise ValueError(f"{history[:64]!r} cannot be the id of a history")
         return History(self._directories.histories / history, self.growth.listed)
 
-    async def thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Run short blocking work in a thread. A cancellation waits for the thread, so a lock that
         the caller holds covers all of the work."""
         return await threads.run(work, *arguments, limiter=self._threads)
 
-    async def long_thread(self, work: Callable[..., T], *arguments: object) -> T:
+    async def long_thread[T](self, work: Callable[..., T], *arguments: object) -> T:
         """Like :meth:`thread`, but for work whose duration grows with the size of the database. It
         uses a separate thread pool, so it never delays the archiving that a Raft snapshot waits
         for."""
@@ -599,5 +597,5 @@ def _last_write(files: ReplicaFiles, after: int) -> int | None:
     index. Returns None if the log cannot be read."""
     try:
         return max((entry.index for entry in _write_entries(files, after)), default=after)
-    except (OSError, boltdb.Unreadable):
+    except OSError, boltdb.Unreadable:
         return None

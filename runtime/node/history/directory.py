@@ -25,7 +25,7 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.common.machine import clock
@@ -41,8 +41,6 @@ from runtime.node.history.errors import Damaged, Gap, HistoryError
 from runtime.node.history.segment import Pages, Segment, Write
 from runtime.node.history.timeline import Plan, Step, Timeline
 from runtime.node.rqlited import verification
-
-T = TypeVar("T")
 
 CHAIN: Final = 32
 """The maximum number of incremental checkpoints that are stacked on one full checkpoint."""
@@ -177,7 +175,7 @@ class History:
             self._on_listed(self.id, len(listing.timeline.segments))
             return listing.timeline
 
-    def read(self, reader: Callable[[], T]) -> T:
+    def read[T](self, reader: Callable[[], T]) -> T:
         """Call ``reader``, which lists and reads segments, and return its result. If it raises
         FileNotFoundError and the set of segments has changed meanwhile, as after a compaction, it
         is called again."""
@@ -360,7 +358,7 @@ class History:
             written = self._written(plan)
             stored = sum(self.sizes(plan.chain).values())
             earlier_bytes = segments.file_size(self.file(last), last)
-        except (FileNotFoundError, Damaged):
+        except FileNotFoundError, Damaged:
             return False  # A segment is damaged, and a checkpoint takes its place.
         # A small write can drop a large table. Without a checkpoint, :meth:`size` would then be far
         # too high, and a quota could reject a fork.

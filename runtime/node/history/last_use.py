@@ -63,7 +63,7 @@ class LastUse(Service):
         try:
             saved = await threads.run(self._path.read_bytes)
             uses = msgspec.json.decode(saved, type=dict[str, _Use])
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             uses = {}
         now = clock.earliest()
         durations = tuple(

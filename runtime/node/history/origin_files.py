@@ -140,7 +140,7 @@ class OriginFiles:
         if files.path.exists() and not bootstrap.has_data(files):
             place = self._scratch()
             self._directories.move(files, place)
-            self._tasks.start_soon(threads.run, shutil.rmtree, place, True)
+            self._tasks.start_soon(threads.run, lambda: shutil.rmtree(place, ignore_errors=True))
 
     def _lacking(self, incarnation: str) -> Record | None:
         """Return the database's record if this member may have an origin file now, but has none for

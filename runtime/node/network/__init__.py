@@ -14,3 +14,13 @@ Start with ``network``, which is the one interface through which the node sends.
 
 Importing this package does not import libp2p, which takes 0.5-0.9 s and is loaded in a thread.
 """
+
+import sys
+from types import ModuleType
+from typing import Final
+
+_NOT_INSTALLED: Final = ("coincurve", "miniupnpc")
+"""libp2p imports these for secp256k1 keys and for UPnP. Nodes use neither, and neither has a wheel
+for Python 3.14. So libp2p gets empty modules, and a peer with such a key fails its handshake."""
+
+sys.modules.update({name: ModuleType(name) for name in _NOT_INSTALLED})

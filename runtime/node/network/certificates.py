@@ -142,6 +142,6 @@ def _load(file: Path, authority: x509.Certificate) -> x509.Certificate | None:
         certificate = x509.load_pem_x509_certificate(content)
         key = serialization.load_pem_private_key(content, password=None)
         certificate.verify_directly_issued_by(authority)
-    except (FileNotFoundError, ValueError, TypeError, InvalidSignature):
+    except FileNotFoundError, ValueError, TypeError, InvalidSignature:
         return None
     return certificate if key.public_key() == certificate.public_key() else None

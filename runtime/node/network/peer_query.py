@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, Generic, TypeVar, cast
+from typing import Final, cast
 
 import msgspec
 import structlog
@@ -19,12 +19,11 @@ from runtime.node.network.network import Network, PeerRejected, PeerUnreachable
 WITHIN: Final = 2.0
 """Seconds for which a query waits for each peer's response."""
 
-T = TypeVar("T")
 
 log = structlog.stdlib.get_logger("transport")
 
 
-class PeerQuery(Generic[T]):
+class PeerQuery[T]:
     """One type of query between nodes, identified by ``name``. This object sends it to peers, and
     also responds to theirs with ``answer(subject)``. ``kind`` is the type of the response, and
     ``me`` is this node's peer id."""

@@ -37,7 +37,7 @@ def digest(files: ReplicaFiles) -> bytes:
     try:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
             return _digest(file, with_pages=file.page_count <= COMPARED_PAGES)
-    except (FilesReplaced, ViewLost):
+    except FilesReplaced, ViewLost:
         raise Unreadable("its files have changed during the read") from None
     except outer.Damaged:
         verification.mark(files)

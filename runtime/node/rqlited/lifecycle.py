@@ -595,7 +595,7 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
         batches = 0 if await _has_every_write(run) else await run.http.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
         await run.sync_received()
-    except (RqliteError, OSError):
+    except RqliteError, OSError:
         return None
     addresses = store.addresses if run.spec.votes else store.copying
     has_joined = not run.spec.join or addresses.get(run.spec.node_id) == run.spec.raft_address

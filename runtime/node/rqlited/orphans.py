@@ -73,7 +73,7 @@ def recorded(files: ReplicaFiles) -> RunRecord | None:
     unreadable."""
     try:
         value: Any = json.loads(files.run.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not isinstance(value, dict):
         return None
@@ -86,7 +86,7 @@ def recorded(files: ReplicaFiles) -> RunRecord | None:
             str(fields["executable"]),
             Identity(pid, started) if pid > 0 else None,
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 

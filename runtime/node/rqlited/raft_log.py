@@ -30,7 +30,7 @@ def end_of(files: ReplicaFiles) -> tuple[int, int]:
     with the larger pair has every entry that the other knows to be committed (Raft, 5.4.1)."""
     try:
         last = [(entry.term, entry.index) for entry in islice(backwards(files.raft_log), 1)]
-    except (OSError, Unreadable):
+    except OSError, Unreadable:
         last = []
     return max([*last, snapshot_end(files)])
 
@@ -58,6 +58,6 @@ def entries_to_keep(files: ReplicaFiles) -> int:
             if total > LARGE_LOG or sum(batch) > LARGE_BATCH:
                 return max(1, kept)  # Never return 0, which rqlited takes to mean its default.
             kept += 1
-    except (OSError, Unreadable):
+    except OSError, Unreadable:
         return max(kept, BATCH)
     return KEPT

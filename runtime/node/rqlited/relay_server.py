@@ -375,7 +375,7 @@ class Server:
                 self._send(other, end)
             elif events & (select.EPOLLERR | select.EPOLLHUP):
                 raise ConnectionResetError
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             pass  # Only a part of a TLS record has arrived.
         except OSError:  # Raft will connect again.
             self._close(end.connection)
@@ -383,7 +383,7 @@ class Server:
     def _send(self, target: _End, source: _End) -> None:
         try:  # noqa: SIM105 (this runs for every message, and suppress() takes a microsecond)
             target.unsent = target.unsent[target.tls.send(target.unsent) :]
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             pass
         for end, other in ((target, source), (source, target)):
             reads = 0 if other.unsent else select.EPOLLIN

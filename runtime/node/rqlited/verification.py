@@ -87,7 +87,7 @@ def last_verified(files: ReplicaFiles) -> Anchor | None:
     None if that file is missing or unreadable."""
     try:
         return msgspec.json.decode(files.verified.read_bytes(), type=Anchor)
-    except (OSError, ValueError, msgspec.MsgspecError):
+    except OSError, ValueError, msgspec.MsgspecError:
         return None
 
 
@@ -138,7 +138,7 @@ def _newest_anchor(files: ReplicaFiles) -> Anchor | None:
     Returns None if the snapshot cannot be read."""
     try:
         return log_check.snapshot_anchor(files)
-    except (OSError, ViewLost, outer.Damaged):
+    except OSError, ViewLost, outer.Damaged:
         return None
 
 

@@ -25,7 +25,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, Final, Generic, TypeVar, cast
+from typing import Annotated, Any, Final, cast
 
 import msgspec
 import structlog
@@ -45,7 +45,7 @@ from runtime.common.machine import clock, cores, randomness, threads
 from runtime.common.machine.directories import Directories
 from runtime.common.machine.file_stat import is_sealed
 from runtime.common.sql.messages import decode, encode
-from runtime.common.tasks.scans import F, Program, Report, T
+from runtime.common.tasks.scans import Finding, Program, Report, Task
 from runtime.node.history.errors import HistoryError
 from runtime.node.history.handlers import past
 from runtime.node.history.origin_files import OriginFiles
@@ -76,12 +76,11 @@ COMMITTING: Final = "it is committing a large change: try again later"
 checked against its log. Only tasks that run no SQL get it. Others read the database's history
 instead."""
 
-R = TypeVar("R")
 
 log = structlog.stdlib.get_logger("scans")
 
 
-class _Order(Struct, Generic[T]):
+class _Order[T: Task](Struct):
     """The part of a scan that one node has to do: a task, and the databases on which to run it."""
 
     app: str
@@ -105,7 +104,7 @@ class _Poll(Struct):
     """Whether the job is to end at once. On release 0.6 it ends only because the polls stop."""
 
 
-class _Progress(Struct, Generic[F]):
+class _Progress[F: Finding](Struct):
     """The results of a job since its last report. By incarnation, ``findings`` has the results, and
     ``leaders`` the nodes that should read a database instead. ``on_empty`` is the task's error on
     an empty database."""
@@ -125,7 +124,7 @@ class _Polled(Struct):
 
 
 @define(eq=False)
-class _Job(Generic[F]):
+class _Job[F: Finding]:
     progress: _Progress[F]
     order: bytes = b""
     unsent: bytearray = field(factory=bytearray)
@@ -142,7 +141,7 @@ class SandboxEnded(Exception):
 
 
 @define(eq=False)
-class ScanSandbox(Generic[T, F]):
+class ScanSandbox[T: Task, F: Finding]:
     """A sandbox process that runs scans for one application. A tenant's data may have compromised
     it, so its replies are used only for that application."""
 
@@ -171,7 +170,7 @@ class ScanSandbox(Generic[T, F]):
         limit = self.program.result_bytes(task) + _ENVELOPE_BYTES
         return await self.request(message, files, task.seconds, self.program.finding, limit)
 
-    async def request(
+    async def request[R](
         self, message: object, files: Sequence[int], seconds: float, reply: type[R], limit: int
     ) -> R:
         with trio.move_on_after(seconds + _GRACE_S):
@@ -181,7 +180,7 @@ class ScanSandbox(Generic[T, F]):
                     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
                     await self.channel.socket.sendmsg([b"f"], [rights])
                 return decode(await self._receive(limit), reply)
-            except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, SandboxEnded):
+            except OSError, trio.BrokenResourceError, msgspec.MsgspecError, SandboxEnded:
                 raise SandboxEnded("its SQL has crashed SQLite, or it was killed") from None
         raise SandboxEnded(f"its SQL takes longer than {seconds:g} s")
 
@@ -206,7 +205,7 @@ class ScanSandbox(Generic[T, F]):
             await threads.run(self.process.wait)
 
 
-class Scanner(Generic[T, F]):
+class Scanner[T: Task, F: Finding]:
     """Distributes scans among the nodes, and runs the parts that nodes assign to this one.
 
     Args:
@@ -315,7 +314,7 @@ class Scanner(Generic[T, F]):
                 if sandbox is not None:
                     await sandbox.end()
 
-    async def request(
+    async def request[R](
         self, app: str, message: object, seconds: float, reply: type[R], limit: int
     ) -> R:
         """Send ``message``, which is not a task, to a new sandbox on this node, and return its
@@ -576,7 +575,9 @@ class Scanner(Generic[T, F]):
         progress.findings[key] = finding
 
 
-async def _on(sandbox: ScanSandbox[T, F], database: str, task: T, *paths: Path) -> F:
+async def _on[T: Task, F: Finding](
+    sandbox: ScanSandbox[T, F], database: str, task: T, *paths: Path
+) -> F:
     """Open a database's files, and have the sandbox do its task on them. Raises OSError and
     :class:`SandboxEnded`."""
     with ExitStack() as opened:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
+from msgspec import Struct
 
 from protocol.cluster.liveness import is_live
 from protocol.effects import Answer, Write
@@ -15,7 +16,7 @@ from protocol.inputs import DatabaseRequest, Input
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.common.operations.declaration import A, Operation, Rejected
+from runtime.common.operations.declaration import Operation, Rejected
 from runtime.common.settings.node_names import Names
 from runtime.node.network.network import Network
 from runtime.node.services.service import Handler, Request, Service, handlers_of
@@ -65,7 +66,7 @@ class LocalNode:
                 assert name not in self.handlers, f"{name} has two handlers"
                 self.handlers[name] = handler
 
-    async def call(self, operation: Operation[A], arguments: A, request: Request) -> Any:
+    async def call[A: Struct](self, operation: Operation[A], arguments: A, request: Request) -> Any:
         """Run the handler of an operation, and return its result. Nothing is authorized or audited
         here, so a handler can use this for a step that belongs to another feature. Raises
         :class:`Rejected`."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final
 
 import attrs
 import trio
@@ -18,11 +18,8 @@ from msgspec import Struct
 
 from protocol.report.advice import Finding
 from protocol.wire.records import Record
-from runtime.common.operations.declaration import A, Identity, Operation, Rejected
+from runtime.common.operations.declaration import Identity, Operation, Rejected
 
-_S = TypeVar("_S", bound="Service")
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
 _HANDLES: Final = "handles_operation"
 
 
@@ -129,7 +126,7 @@ class Page:
 
 
 @attrs.frozen
-class handles(Generic[A]):  # noqa: N801 (a decorator)
+class handles[A: Struct]:  # noqa: N801 (a decorator)
     """Marks the method of a service that runs ``operation``.
 
     The method gets the validated and authorized arguments, and also the :class:`Request` if it has
@@ -139,9 +136,9 @@ class handles(Generic[A]):  # noqa: N801 (a decorator)
 
     operation: Operation[A]
 
-    def __call__(
-        self, method: Callable[Concatenate[_S, A, _P], _R]
-    ) -> Callable[Concatenate[_S, A, _P], _R]:
+    def __call__[S: Service, **P, R](
+        self, method: Callable[Concatenate[S, A, P], R]
+    ) -> Callable[Concatenate[S, A, P], R]:
         setattr(method, _HANDLES, self.operation.name)
         return method
 

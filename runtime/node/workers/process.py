@@ -98,7 +98,7 @@ class WorkerProcess:
                 more = self.pending.statistics().current_buffer_used
                 rest = [self.pending.receive_nowait() for _ in range(more)]
                 await self.stream.send_all(b"".join([first, *rest]))
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             self.process.kill()
 
     async def read(self, on_frame: Callable[[Any], None]) -> None:

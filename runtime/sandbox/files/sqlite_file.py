@@ -20,8 +20,7 @@ _FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLI
 
 
 class Database(Protocol):
-    """The methods of ``apsw.Connection`` that imports and exports use. This protocol replaces
-    apsw's own type hints, which name a class that Python 3.11 lacks."""
+    """The methods of ``apsw.Connection`` that imports and exports use."""
 
     def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Any: ...
@@ -39,8 +38,8 @@ def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]
 
 
 def uri(file: Path) -> str:
-    """Return a file's URI. Since Python 3.13, ``Path.as_uri`` imports a module when it is called,
-    which a confined sandbox cannot do."""
+    """Return a file's URI. ``Path.as_uri`` imports a module when it is called, which a
+    confined sandbox cannot do."""
     return f"file://{quote(bytes(file.absolute()))}"
 
 

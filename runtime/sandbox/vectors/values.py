@@ -14,15 +14,14 @@ from array import array
 from collections.abc import Sequence
 from enum import IntEnum
 from functools import lru_cache, partial
-from operator import mul
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import apsw
 from attrs import frozen
 
 from runtime.sandbox.vectors import extension
 
-Metric: TypeAlias = Literal["cosine", "l2"]
+type Metric = Literal["cosine", "l2"]
 
 MAX_DIMENSIONS: Final = 65_536
 _NUMBER: Final = re.compile(r"[+-]?+(?:[0-9]++\.?+[0-9]*+|\.[0-9]++)(?:[eE][+-]?+[0-9]++)?+")
@@ -228,8 +227,8 @@ def distance(metric: Metric, first: Any, second: Any) -> float | None:
         return float(sum(p != q for p, q in zip(x, y, strict=True)))  # the Hamming distance
     if metric == "l2":
         return _single(math.dist(x, y))
-    lengths = math.sqrt(sum(map(mul, x, x)) * sum(map(mul, y, y)))
-    return _single(1 - sum(map(mul, x, y)) / lengths) if lengths else None
+    lengths = math.sqrt(math.sumprod(x, x) * math.sumprod(y, y))
+    return _single(1 - math.sumprod(x, y) / lengths) if lengths else None
 
 
 def add_functions(db: Any) -> None:

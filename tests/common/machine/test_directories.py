@@ -2,14 +2,12 @@
 set aside instead of being deleted (R50, P54)."""
 
 import json
-import os
 import stat
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from runtime.common.machine.directories import Directories, DirectoryUnusable, matching
+from runtime.common.machine.directories import Directories, DirectoryUnusable
 
 NAME, INCARNATION, NODE = "my__app_users", "s1-7-00ff", "QmPeer.s1-7-00ff.1"
 
@@ -156,23 +154,3 @@ def test_no_other_user_may_enter_the_data_directory(tmp_path: Path) -> None:
     place.mkdir(mode=0o755)
     Directories(place).prepare()
     assert stat.S_IMODE(place.stat().st_mode) == 0o700
-
-
-@pytest.mark.parametrize("pattern", ["*/*", "**/file"])
-def test_file_search_continues_when_a_directory_is_deleted_meanwhile(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pattern: str
-) -> None:
-    deleted, kept = tmp_path / "deleted", tmp_path / ".hidden" / "file"
-    for directory in (deleted, kept.parent):
-        directory.mkdir()
-    kept.touch()
-    scandir = os.scandir
-
-    def too_late(path: str) -> Iterator[os.DirEntry[str]]:
-        if Path(path) == deleted and deleted.exists():
-            deleted.rmdir()
-        return scandir(path)
-
-    monkeypatch.setattr(os, "scandir", too_late)
-    assert matching(tmp_path, pattern) == [kept]
-    assert not deleted.exists()

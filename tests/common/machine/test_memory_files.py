@@ -1,4 +1,4 @@
-"""Files in memory work on a Python without ``os.memfd_create``, such as conda-forge's 3.13."""
+"""Files in memory work on a Python without ``os.memfd_create``, such as conda-forge's."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import apsw
 import httpx
@@ -25,7 +25,6 @@ from runtime.sandbox.functions import add_functions
 from tests.launcher import Node, blocking, event
 from tests.waits import until_all, until_asleep
 
-T = TypeVar("T")
 _PAGE_ROWS = 2000
 """So many rows are within the limits of one result."""
 Step = str | tuple[str, Any]
@@ -137,7 +136,7 @@ class Database:
         batches. Raises :class:`outer.Damaged`."""
         return self.on_each_member(_inner_contents)
 
-    def on_each_member(self, read: Callable[[outer.OuterFile], T]) -> list[T]:
+    def on_each_member[T](self, read: Callable[[outer.OuterFile], T]) -> list[T]:
         """Read each member's outer file, once all have applied the same batches. The files are read
         as bytes, because a connection to one could make rqlited's snapshot fail."""
         until = time.monotonic() + 30

@@ -64,7 +64,7 @@ def claims(**others: Any) -> dict[str, Any]:
 
 
 def token(key: Any = SECRET, algorithm: str = "HS256", **others: Any) -> str:
-    return jwt.encode(claims(**others), key, algorithm)
+    return jwt.encode(claims(**others), jwt.Key.load(key, algorithm))
 
 
 def by_hand(header: dict[str, Any], body: dict[str, Any], secret: bytes) -> str:
@@ -202,6 +202,7 @@ def test_public_key_is_never_used_as_an_hmac_secret() -> None:
     )
     for algorithm, data, why in (
         ("HS256", PUBLIC, "HS256 needs a shared secret"),
+        ("HS256", b"ssh-ed25519 " + 68 * b"A", "HS256 needs a shared secret"),
         ("HS256", b"short", "at least 32 bytes"),
         ("EdDSA", SECRET, "not a public key in PEM"),
         ("EdDSA", other, "needs an Ed25519 key"),
@@ -512,7 +513,7 @@ async def test_R36_real_gateway_enforces_scopes_revocation_and_tokens(tmp_path: 
         ) as world:
             world.host.send(None, Keys(None, known, True))
             held = {scope: text for scope, (text, _) in texts.items()}
-            lives = jwt.encode(claims(exp=2**33, app="one", scope="write"), SECRET, "HS256")
+            lives = token(exp=2**33, app="one", scope="write")
             async with world.client("") as client:
 
                 async def ask(text: str, endpoint: str, sql: str) -> Any:

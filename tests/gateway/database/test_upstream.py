@@ -45,7 +45,7 @@ class Server:
                 self.asked.set()
                 await self._go_on.wait()
                 writer.write(self.response)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass  # the client has ended it
         finally:
             writer.close()

@@ -107,7 +107,7 @@ async def for_each(
 async def is_backed_up(machines: Machines) -> bool:
     try:
         backup = (await node_rpc(machines.present[0].node, "cluster status"))["backup"]
-    except (Rejected, Unreachable):
+    except Rejected, Unreachable:
         return False
     lags = [node["lag_seconds"] for node in backup["nodes"] if node["responds"]]
     return lags == [0] * len(machines.present)
@@ -138,7 +138,7 @@ async def _repaired(machines: Machines, databases: Sequence[Database]) -> bool:
             try:
                 for copy in (file, *file.parent.glob("rsnapshots/*.db")):
                     outer.verify(copy)
-            except (outer.Damaged, OSError):
+            except outer.Damaged, OSError:
                 to_read.append(machine)
         for machine in to_read:
             repaired, client = False, database.gateways.of([machine]).database(database.name)
@@ -156,7 +156,7 @@ async def fully_replicated(machines: Machines, databases: Sequence[Database]) ->
     try:
         found = await node_rpc(nodes[0], "databases", app=APP)
         lacking = [(await node_rpc(node, "status"))["lacking"] for node in nodes]
-    except (Rejected, Unreachable):
+    except Rejected, Unreachable:
         return False
     peers = {machine.node.peer for machine in machines.present}
     members: dict[str, list[Any]] = {database["name"]: database["members"] for database in found}

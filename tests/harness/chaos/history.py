@@ -11,12 +11,12 @@ import json
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import attrs
 from attrs import define, evolve, field, frozen
 
-Outcome: TypeAlias = Literal["acknowledged", "rejected", "unknown"]
+type Outcome = Literal["acknowledged", "rejected", "unknown"]
 """A write has happened, has certainly not happened, or may happen now or later."""
 
 ACCOUNTS: Final = 5

@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 from attrs import define, field, frozen
@@ -26,8 +26,6 @@ from tests.harness.chaos.healing import for_each
 from tests.harness.chaos.history import ACCOUNTS, History, Operation, Read, Write
 from tests.harness.journal import Journal
 from torpor import NotInHistory, TorporError, calls
-
-T = TypeVar("T")
 
 INTERVAL: Final = 4.0
 """The longest pause between two questions, in seconds."""
@@ -116,7 +114,7 @@ class Past:
         if written and not final.precedes(await self._export(database, written[0])):
             self.journal.fail(f"{database.name}: its history ends at {written[0]}, before its rows")
 
-    def _some(self, items: Sequence[T], count: int) -> list[T]:
+    def _some[T](self, items: Sequence[T], count: int) -> list[T]:
         return self.chance.sample(items, min(count, len(items)))
 
     async def _positions(self, database: Database) -> list[str]:

@@ -12,7 +12,7 @@ import math
 import random
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import product
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import trio
 from attrs import define, field, frozen
@@ -24,7 +24,7 @@ from tests.harness.journal import Journal
 from tests.harness.machines import Machine, until
 from torpor.cli.rpc import Rejected, Unreachable
 
-Kind: TypeAlias = Literal[
+type Kind = Literal[
     "kill",
     "restart",
     "freeze",
@@ -308,6 +308,6 @@ class Injector:
             for lost, other in product(self.machines.values(), repeat=2):
                 if lost.lost and not other.lost and other.node.running:
                     await node_rpc(other.node, "retire", peer=lost.node.peer)
-        except (Rejected, Unreachable):
+        except Rejected, Unreachable:
             return False
         return True

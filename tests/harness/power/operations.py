@@ -21,7 +21,7 @@ from typing import Final
 import trio
 
 from runtime.cli.spawned.cluster import formed, node_rpc
-from runtime.common.machine.directories import ReplicaFiles, matching
+from runtime.common.machine.directories import ReplicaFiles
 from runtime.common.pages import boltdb
 from runtime.common.pages.snapshot_files import SNAPSHOTS, snapshot_file, snapshot_index
 from runtime.common.trust.key_ring import new_key
@@ -66,8 +66,8 @@ def _logged(machine: Machine, text: str, **fields: str) -> Callable[[], int]:
 def _new_snapshot(files: ReplicaFiles) -> Callable[[], bool]:
     """Return a function that tells whether the replica has begun a snapshot since this call."""
     folder = files.rqlite / SNAPSHOTS
-    earlier = set(matching(folder, "*-*-*"))
-    return lambda: not earlier.issuperset(matching(folder, "*-*-*"))
+    earlier = set(folder.glob("*-*-*"))
+    return lambda: not earlier.issuperset(folder.glob("*-*-*"))
 
 
 # Operations that a client requests.

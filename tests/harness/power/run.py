@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import httpx
 import trio
@@ -33,7 +33,7 @@ from tests.harness.network import Cable
 from tests.launcher import APP, POLL_INTERVAL, Node, Settings
 from torpor.cli.rpc import Rejected, Unreachable
 
-Step: TypeAlias = Callable[[], Awaitable[object]]
+type Step = Callable[[], Awaitable[object]]
 
 NODES: Final = 3
 TIMEOUT: Final = 90.0

@@ -7,13 +7,13 @@ import heapq
 import itertools
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import httpx
 import trio
 from attrs import define, field, frozen
 
-Verb: TypeAlias = Literal["read", "write", "create"]
+type Verb = Literal["read", "write", "create"]
 
 TENANTS: Final = tuple(f"tenant{number}" for number in range(10))
 """With ten tenants, one of the three nodes leads at least four."""

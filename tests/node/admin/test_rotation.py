@@ -138,7 +138,7 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
         old, view = identity.load(gone.data).secret, (await until_all(nodes, serves))[0]
         token = await new_token(first)
         claims = jwt.decode(token, options={"verify_signature": False}) | {"iat": 0}
-        forged = jwt.encode(claims, signing_key(old), "HS256")
+        forged = jwt.encode(claims, jwt.Key.from_secret(signing_key(old)))
         assert await rejections(nodes, forged) == [None] * 3
         assert await raft_ports(view, old, tmp_path) == [True] * 3
 

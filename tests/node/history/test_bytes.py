@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.spawned.cluster import node_rpc
-from runtime.common.machine.directories import Directories, matching
+from runtime.common.machine.directories import Directories
 from tests.cli.command import torpor
 from tests.launcher import APP, Node, single_node
 from tests.node.history.bucket.backups import (
@@ -50,7 +50,7 @@ async def test_hibernating_replica_takes_at_most_2_5_times_its_data(three: list[
     await until_asleep(three, "users", sealed=True)
 
     async def is_small() -> bool:
-        sizes = [size(matching(node.data, f"{first.app}_users/**/*")) for node in three]
+        sizes = [size(node.data.glob(f"{first.app}_users/**/*")) for node in three]
         return all(DATA < taken <= 2.5 * DATA for taken in sizes)
 
     await eventually(is_small)
@@ -79,4 +79,4 @@ async def test_history_stores_an_import_only_once_although_some_rows_have_change
         await until_backed_up(tmp_path, str(bucket), users=[*range(21)])
         history = Directories(node.data).histories / incarnation
         assert DATA < size(history.iterdir()) < 1.1 * DATA
-        assert DATA < size(matching(bucket, f"*/db/{incarnation}/*")) < 1.1 * DATA
+        assert DATA < size(bucket.glob(f"*/db/{incarnation}/*")) < 1.1 * DATA

@@ -15,7 +15,6 @@ import trio
 import zstandard
 
 from runtime.cli.spawned.cluster import node_rpc
-from runtime.common.machine.directories import matching
 from runtime.node.history.bucket.objects import Missing, Stored
 from runtime.node.history.bucket.prefix import Prefix
 from tests import waits
@@ -54,7 +53,7 @@ def holders(nodes: list[Node], secret: str) -> list[Node]:
         except FileNotFoundError:
             return False
 
-    return [node for node in nodes if any(map(has, matching(node.data, "**/*")))]
+    return [node for node in nodes if any(map(has, node.data.glob("**/*")))]
 
 
 async def until(holds: Callable[[], bool]) -> None:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from runtime.common.machine.directories import matching
 from runtime.node.history.prebuilds import LARGE
 from tests.launcher import Node
 from torpor import Client
@@ -22,7 +21,7 @@ def test_large_database_is_awake_after_an_import_that_creates_or_replaces_it(
 ) -> None:
     def started() -> int:
         """Count the members whose rqlited has restored the database."""
-        files = (matching(node.data, f"{node.app}_large/*/rqlite/db.sqlite") for node in three)
+        files = (node.data.glob(f"{node.app}_large/*/rqlite/db.sqlite") for node in three)
         return sum(file.stat().st_size > LARGE for own in files for file in own)
 
     file = tmp_path / "large.sqlite"

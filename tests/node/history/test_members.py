@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import apsw
 import pytest
@@ -28,7 +28,6 @@ from tests.waits import until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-T = TypeVar("T")
 
 STEPS: list[Step] = [
     "CREATE TABLE parent (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, v CHECK (v > 0))",

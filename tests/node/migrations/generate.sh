@@ -1,6 +1,6 @@
 #!/bin/bash
 # Writes tests/node/migrations/folders/ with the real tools, and asks each of them whether a database
-# that Torpor has migrated is up to date: generate.sh WORK [TOOL...]. It needs Node.js 22, npm, Go
+# that Torpor has migrated is up to date: generate.sh WORK [TOOL...]. It needs Node.js 26, npm, Go
 # and .venv. sqlx and Diesel would have to be compiled, so their statements are copied from their sources.
 #
 # Every folder has three migrations: two tables; a rebuild of the parent table; a trigger and changed

@@ -10,10 +10,15 @@ import struct
 import sys
 import time
 from typing import Any
+from unittest.mock import patch
 
+import runtime.node.network  # noqa: F401 (libp2p cannot be imported before it)
+
+# isort: split
 import trio
 from libp2p import new_host
-from libp2p.crypto.ed25519 import create_new_key_pair
+from libp2p.crypto.ed25519 import Ed25519PublicKey, create_new_key_pair
+from libp2p.crypto.keys import KeyType
 from libp2p.network.config import ConnectionConfig
 from libp2p.peer.id import ID
 from libp2p.pubsub.pb import rpc_pb2
@@ -115,6 +120,11 @@ class Attack:
             else:
                 say("let in")
             await trio.sleep_forever()
+
+    async def secp256k1(self) -> None:
+        """Try to connect with the secret, and with a type of key that nodes have no library for."""
+        with patch.object(Ed25519PublicKey, "get_type", return_value=KeyType.Secp256k1):
+            await self.outsider()
 
     async def garbage(self) -> None:
         """Connect with the secret, and send malformed frames on every protocol."""

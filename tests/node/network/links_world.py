@@ -67,7 +67,7 @@ class Link:
                             if lost == "answer":
                                 silent.set()
                         await member.send_all(data)
-                except (trio.BrokenResourceError, trio.ClosedResourceError):
+                except trio.BrokenResourceError, trio.ClosedResourceError:
                     pass
                 _reset(asker)
                 nursery.cancel_scope.cancel()
@@ -82,7 +82,7 @@ class Link:
         try:
             while (data := await member.receive_some()) and not silent.is_set():
                 await asker.send_all(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         _reset(asker)
         over.cancel()
@@ -122,7 +122,7 @@ class Three:
                         try:
                             store = (await client.get(f"{link.member.url}/status")).json()["store"]
                             said.add(store["leader"]["addr"])
-                        except (httpx.HTTPError, KeyError, ValueError):
+                        except httpx.HTTPError, KeyError, ValueError:
                             continue
                     found = [link for link in links if said == {f"127.0.0.1:{link.port}"}]
                     if found and found[0].member.process is not None:

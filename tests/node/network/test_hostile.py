@@ -58,6 +58,14 @@ async def test_peer_without_the_secret_fails_the_handshake(tmp_path: Path) -> No
         assert a.network.connected() == {b.peer}
 
 
+async def test_peer_with_a_secp256k1_key_fails_the_handshake(tmp_path: Path) -> None:
+    async with a_pair(tmp_path) as (a, b), hostile("secp256k1", a, b) as says:
+        assert (await says()).startswith("refused")
+        await a.counts("connections_refused")
+        await served(a, b, "x")
+        assert a.network.connected() == {b.peer}
+
+
 async def test_nodes_with_different_cluster_secrets_do_not_connect(tmp_path: Path) -> None:
     assert bytes(32) != SECRET
     async with a_pair(tmp_path) as (a, b), trio.open_nursery() as nursery:

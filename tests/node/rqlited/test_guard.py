@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import sysconfig
 from pathlib import Path
 
 import pytest
@@ -53,6 +54,14 @@ def without_lock(monkeypatch: pytest.MonkeyPatch, ablated: range) -> None:
     monkeypatch.setattr(wal, "lock", lambda file, bytes_: bytes_ == ablated or lock(file, bytes_))
 
 
+OLDER_READER = f"""
+sys.path.append({sysconfig.get_path("platlib")!r})
+import libsql
+libsql.connect(path).execute("SELECT count(*) FROM pages").fetchall()
+"""
+"""A reader with libSQL's SQLite 3.45. SQLite 3.54 would notice rqlited without the node's lock."""
+
+
 @with_and_without
 async def test_connection_that_closes_leaves_the_wal_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
@@ -64,7 +73,7 @@ async def test_connection_that_closes_leaves_the_wal_alone(
         await run.insert(1)
         await DamageMonitor(w.supervisor).check()
         assert not w.supervisor.recently_touched()
-        await other_programs.run(PROGRAMS["read"], run.files.database)
+        await other_programs.run(OLDER_READER, run.files.database)
         assert run.files.wal.exists() != ablated
         await DamageMonitor(w.supervisor).check()
         assert w.supervisor.recently_touched() == [INCARNATION]

@@ -18,7 +18,7 @@ from protocol import limits
 from protocol.limits import SECOND
 from protocol.wire import messages as ms
 from protocol.wire.records import Preference, Record, Stamp, Version
-from tests.protocol.driver import Output, ScriptedNode, T
+from tests.protocol.driver import Output, ScriptedNode
 from tests.protocol.reconfigure.states import offer, successor
 from tests.protocol.samples import EPOCH, MEMBERS, NODES, member, member_rows, record
 from tests.protocol.states import ready_node
@@ -65,7 +65,7 @@ def finish_wake(node: ScriptedNode, incarnation: str, leader: str) -> None:
     node.receive(ms.RecordUpdate(woken), sender="p1")
 
 
-def next_sent(node: ScriptedNode, kind: type[T]) -> T:
+def next_sent[T](node: ScriptedNode, kind: type[T]) -> T:
     for _ in range(LONG_ENOUGH // SECOND):
         if (effects := node.advance(SECOND)).sent(kind):
             return effects.sent_one(kind)

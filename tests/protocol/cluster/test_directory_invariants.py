@@ -417,7 +417,7 @@ def test_P21_convergence_property_detects_each_injected_merge_bug(
         def broken(history: list[tuple[Any, ...]]) -> bool:
             try:
                 converges(history)
-            except (AssertionError, KeyError):
+            except AssertionError, KeyError:
                 return True
             return False
 

@@ -132,7 +132,9 @@ class Grammar:
             return all(self.matches(item, entries[0][2:]) for item in value)
         kinds = [re.sub(r"^(\? )?[a-z0-9-]+: ", "", entry) for entry in entries]
         required = sum(not entry.startswith("? ") for entry in entries)
-        return required <= len(value) <= len(kinds) and all(map(self.matches, value, kinds))
+        return required <= len(value) <= len(kinds) and all(
+            map(self.matches, value, kinds, strict=False)
+        )
 
     @staticmethod
     def _bare(text: str) -> str:

@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable
 from functools import wraps
 from inspect import cleandoc
-from typing import Annotated, Any, Final, TypeAlias
+from typing import Annotated, Any, Final
 
 from attrs import asdict, frozen
 from mcp.server import MCPServer
@@ -29,18 +29,18 @@ VALUE_LENGTH: Final = 2_000
 """The length at which a value in a result is truncated: characters for a text, and bytes for a
 BLOB."""
 
-_Name: TypeAlias = Annotated[str, Field(description="A name from list_databases.")]
-_Args: TypeAlias = Annotated[
+_Name = Annotated[str, Field(description="A name from list_databases.")]
+_Args = Annotated[
     tuple[bool | int | float | str | None, ...], Field(description="A value for each ? in sql.")
 ]
-_At: TypeAlias = Annotated[
+_At = Annotated[
     str | None,
     Field(
         description="An earlier state: a position from history, a duration ago such as 10m, an "
         "ISO 8601 time with its zone, or a bookmark."
     ),
 ]
-_Limit: TypeAlias = Annotated[int, Field(ge=1, description="The most entries to return.")]
+_Limit = Annotated[int, Field(ge=1, description="The most entries to return.")]
 
 _SCHEMA: Final = """
     SELECT type, name, sql FROM sqlite_schema

@@ -123,7 +123,7 @@ def load() -> Profiles:
         saved = json.loads(read_private(path()))
         by_name = {name: Profile(**members) for name, members in saved.get("profiles", {}).items()}
         return Profiles(saved.get("current", ""), by_name)
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         raise Unusable(f"{path()} is damaged: delete it, and log in again") from None
 
 

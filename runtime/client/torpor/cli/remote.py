@@ -136,7 +136,7 @@ def _tls_context(ca: str) -> ssl.SSLContext | None:
     return None, which stands for the system's CAs."""
     try:
         return ssl.create_default_context(cadata=ca) if ca else None
-    except (ssl.SSLError, TypeError):
+    except ssl.SSLError, TypeError:
         raise Unusable("the CA's file holds no certificate in PEM") from None
 
 

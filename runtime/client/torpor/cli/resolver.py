@@ -203,7 +203,7 @@ def _serves(directory: Path, url: str, *, timeout_s: float | None = None) -> boo
     """Return whether a node runs in ``directory`` and reports ``url`` as its gateway's address."""
     try:
         gateway, _ = rpc.exchange(directory, "gateway", {}, timeout_s=timeout_s)
-    except (rpc.Rejected, rpc.Unreachable):
+    except rpc.Rejected, rpc.Unreachable:
         return False
     url = url.replace("//localhost:", "//127.0.0.1:")
     return url in (gateway["url"], gateway.get("advertised_url"))

@@ -25,9 +25,7 @@ from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "ndjson", "line")
 _NEEDS_QUOTES: Final = re.compile(r'[",\r\n]')
-"""Matches the characters for which a CSV field must be quoted. The csv module is not used, because
-before Python 3.13 it would not quote a carriage return here, and a value could then begin a row of
-its own."""
+"""Matches the characters for which a CSV field must be quoted."""
 
 
 def write(

@@ -87,7 +87,7 @@ def exchange(
         raise Unreachable(
             f"{data_dir / SOCKET} belongs to another user; run the command as that user, or as root"
         ) from None
-    except (FileNotFoundError, NotADirectoryError, ConnectionRefusedError):
+    except FileNotFoundError, NotADirectoryError, ConnectionRefusedError:
         raise Unreachable(
             f"no node serves {data_dir}; start it, or name its data directory with "
             "--data-dir (or --config)"

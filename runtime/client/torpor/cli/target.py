@@ -103,7 +103,7 @@ class Failures:
         is raised instead."""
         try:
             yield
-        except (Unauthorized, Forbidden, Unreachable, Unusable):
+        except Unauthorized, Forbidden, Unreachable, Unusable:
             raise
         except (TorporError, Failed) as error:
             self.add(name, str(error))

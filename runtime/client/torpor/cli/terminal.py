@@ -154,5 +154,5 @@ def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
             session.console.print(f"Error: {error.message}", style="red")
         except KeyboardInterrupt:  # Ctrl-C discards the line.
             continue
-        except (EOFError, Quit):
+        except EOFError, Quit:
             return

@@ -175,7 +175,7 @@ class _Sender:
                         await self._post(http, *unsent[0])
                         unsent.popleft()
                         backoff.reset()
-            except (Unauthorized, Forbidden):
+            except Unauthorized, Forbidden:
                 raise
             except (TorporError, httpx.HTTPError) as error:
                 self.due.add(name)

@@ -67,7 +67,9 @@ class _Cursor(dbapi.Cursor):
 
     def __next__(self) -> Any:
         row = super().__next__()
-        return tuple(map(_convert_result, self._converters, row)) if self._converters else row
+        if not self._converters:
+            return row
+        return tuple(map(_convert_result, self._converters, row, strict=True))
 
 
 class _TenantCursor(_Cursor):
@@ -132,11 +134,11 @@ class DatabaseFeatures(SQLiteFeatures):
     test_db_allows_multiple_connections = True
     # This sets the size of bulk batches. Django 6 would use SQLite's limit of 32,766, with which a
     # batch of long texts can be too large for one request.
-    max_query_params = 999
+    max_query_params = 999  # pyright: ignore[reportAssignmentType]
     # Django's own backend implements these features as Python functions, which the server cannot
     # call.
     supports_bit_aggregations = False
-    supports_uuid7_function = False
+    supports_uuid7_function = False  # pyright: ignore[reportAssignmentType]
 
 
 class DatabaseWrapper(sqlite.DatabaseWrapper):

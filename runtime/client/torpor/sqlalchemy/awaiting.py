@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable, Sequence
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 import anyio
 from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
@@ -26,8 +26,6 @@ from torpor.blocking_io import SessionLock
 from torpor.calls import Call
 from torpor.shared import SharedClient, cluster_of
 from torpor.sqlalchemy.dialect import TorporDialect
-
-T = TypeVar("T")
 
 
 class _AsyncClient(AsyncClient):
@@ -57,7 +55,7 @@ class _Client(SharedClient):
         super().__init__(app, peers, key, **options)
         self._awaited = _AsyncClient(app, peers, key, **options)
 
-    def request(self, call: Call[T], timeout: float | None = None) -> T:
+    def request[T](self, call: Call[T], timeout: float | None = None) -> T:
         return await_only(self._awaited.request(call, timeout))
 
     def disconnect(self) -> None:
@@ -72,7 +70,7 @@ class _TaskLock(SessionLock):
         super().__init__()
         self._tasks = asyncio.Lock()
 
-    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         await_only(self._tasks.acquire())
         try:
             return function(*arguments)

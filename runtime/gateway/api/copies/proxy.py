@@ -168,7 +168,7 @@ def _statement(query: Message) -> Stmt:
     positional = Message(query.data(2), PARAMETERS).repeated(1)
     named = Message(query.data(3), 2 * PARAMETERS)
     names = map(decoded, named.repeated(1))
-    named_args = [*map(messages.NamedArg, names, map(_argument, named.repeated(2)))]
+    named_args = [*map(messages.NamedArg, names, map(_argument, named.repeated(2)), strict=False)]
     return Stmt([*map(_argument, positional)], named_args, sql=query.text(1))
 
 

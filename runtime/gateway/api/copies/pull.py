@@ -154,5 +154,5 @@ class Pulls:
             raise error_of(outcome.error)
         try:
             return decode(outcome.results[0].rows, Part)
-        except (msgspec.DecodeError, IndexError):
+        except msgspec.DecodeError, IndexError:
             raise ApiError("internal-error", "the sandbox has returned no valid pages") from None

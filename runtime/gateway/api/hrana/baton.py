@@ -48,6 +48,6 @@ def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Text
         if hmac.compare_digest(signature, _signature(credential, database, content)):
             saved, texts = _decode(content)
             return saved, Texts(texts)
-    except (ValueError, RecursionError, msgspec.MsgspecError):
+    except ValueError, RecursionError, msgspec.MsgspecError:
         pass
     raise violation("Received an invalid baton: it is not one of this database and this token")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import binascii
 import re
 from collections.abc import Sequence
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 import orjson
@@ -19,7 +19,6 @@ from runtime.common.confinement.sql_limits import PARAMETERS
 from runtime.common.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 from runtime.gateway.api.bodies import check_allocations
 
-T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
 
 _CONDITION_DEPTH: Final = 20
@@ -193,7 +192,7 @@ def violation(detail: str) -> ApiError:
     return ApiError("bad-request", detail)
 
 
-def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
+def decode[T](decoder: msgspec.json.Decoder[T], message: bytes) -> T:
     """Decode a message. Half of a surrogate pair, which a JavaScript string may contain, becomes
     U+FFFD, as it does when libSQL's client writes to a local file. Raises :class:`ApiError`."""
     # Members of objects are not counted, because objects are decoded into structs, whose fields

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from runtime.common.machine import clock, randomness
 from runtime.common.machine.directories import (
     make_directory,
-    matching,
     sync_directory,
     sync_file,
     sync_foreign_directory,
@@ -248,7 +247,7 @@ class Objects:
         """If the bucket is a local directory, durably delete the unfinished files that interrupted
         uploads have left in ``folder``."""
         if self._directory is not None:
-            for draft in matching(self._directory / self._path(folder), f"*{_DRAFT}"):
+            for draft in (self._directory / self._path(folder)).glob(f"*{_DRAFT}"):
                 with self._request("delete"):
                     draft.unlink(missing_ok=True)
                     self._sync(folder)

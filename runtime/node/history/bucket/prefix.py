@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import groupby, product
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 import zstandard
@@ -45,8 +45,6 @@ _ENTRY_BYTES: Final = 1000
 _RELISTS: Final = 5
 _COUNTED: Final = re.compile(r"\w+-(?P<count>[0-9]+)-(?P<node>\w+)")
 _SHARD: Final = re.compile(r"\w+-(?P<bits>[01]{1,64})")
-
-T = TypeVar("T")
 
 
 class Range(NamedTuple):
@@ -403,7 +401,7 @@ class Prefix:
                 self.unreadable.pop(name, None)
         return [stored for stored in listing if stored.name not in self.unreadable]
 
-    def _read(self, stored: Stored, kind: type[T]) -> T | None:
+    def _read[T](self, stored: Stored, kind: type[T]) -> T | None:
         try:
             return unpack(self.objects.read(stored), kind, stored)
         except (Damaged, WrongSecret) as error:
@@ -444,7 +442,7 @@ def pack(value: object) -> bytes:
     return zstandard.compress(msgspec.msgpack.encode(value), 1)
 
 
-def unpack(data: bytes, kind: type[T], stored: Stored) -> T:
+def unpack[T](data: bytes, kind: type[T], stored: Stored) -> T:
     """Decode the result of :func:`pack` as a value of the type ``kind``. Raises :class:`Damaged`,
     with the name of the object ``stored``."""
     try:

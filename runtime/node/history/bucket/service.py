@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 import structlog
@@ -51,8 +51,6 @@ from runtime.node.services import sweeps
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Erased, Service
 from torpor.backoff import Backoff
-
-T = TypeVar("T")
 
 DIRECTORY: Final = ".bucket"
 """The name of the folder in the data directory that holds the node's own files about the bucket."""
@@ -270,7 +268,7 @@ class Bucket(Service):
         known = self._journal.changes.known = self._stored_catalog()
         try:
             stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             return
         # If there is neither a catalog nor a journal, somebody has emptied the bucket, and the
         # stored list of uploads is wrong.
@@ -654,7 +652,7 @@ class Bucket(Service):
         def window() -> compaction.Window:
             return self._histories.retention.window(history)
 
-        async def locked(work: Callable[..., T], *arguments: object) -> T:
+        async def locked[T](work: Callable[..., T], *arguments: object) -> T:
             """Run one step of the compaction in a thread, under the history's lock, which uploads
             can take between the steps. Raises :class:`Missing` if the database was dropped or
             erased, so that no object is written after an erasure."""

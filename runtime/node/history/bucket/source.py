@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 from cachetools import FIFOCache
@@ -18,10 +18,8 @@ _LISTINGS: Final = 64
 _THREADS: Final = 16
 _limiter = trio.lowlevel.RunVar[trio.CapacityLimiter]("bucket threads")
 
-T = TypeVar("T")
 
-
-async def thread(work: Callable[..., T], *arguments: object) -> T:
+async def thread[T](work: Callable[..., T], *arguments: object) -> T:
     """Run a blocking call to the bucket in a thread, and return its result. The threads have their
     own pool, so a hanging bucket cannot take those that supervise rqlited. On cancellation the
     thread is abandoned, so it cannot delay the node's shutdown."""

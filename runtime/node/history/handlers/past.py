@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import structlog
@@ -34,7 +34,6 @@ from protocol import limits
 from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
 from runtime.common.machine import clock, randomness, threads, timeouts
-from runtime.common.machine.directories import matching
 from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import PAGE, Identity, Named, Rejected, RowCounts
 from runtime.common.operations.history import NOW
@@ -74,7 +73,6 @@ _FORMS: Final = (
     "or a bookmark"
 )
 
-_Result = TypeVar("_Result", bound=msgspec.Struct)
 
 log = structlog.stdlib.get_logger("history")
 
@@ -193,7 +191,8 @@ class Past(Service):
     async def erase(self, erased: Erased) -> str:
         """Delete the files of past states of an erased database that no gateway worker has taken
         yet. Raises OSError."""
-        for path in await threads.run(matching, self._directory, f"files/{erased.incarnation}.*"):
+        pattern = f"files/{erased.incarnation}.*"
+        for path in await threads.run(lambda: [*self._directory.glob(pattern)]):
             await threads.run(partial(path.unlink, missing_ok=True))
         return ""
 
@@ -392,7 +391,7 @@ def _write(part: search.Part) -> operations.HistoryWrite:
     return operations.HistoryWrite(part.request, part.key, [*part.statements], tables, schema)
 
 
-def _audited(request: Request, result: _Result) -> _Result:
+def _audited[Result: msgspec.Struct](request: Request, result: Result) -> Result:
     """Add a result to the request's entry in the audit log, and return it. For a restore, the entry
     then says how to undo it."""
     request.audited |= msgspec.to_builtins(result)
@@ -416,7 +415,7 @@ def moment(text: str, now: int) -> int:
             at = round(float(text) * 1e6) * 1000 + _ROUNDING_NS
         else:
             at = (datetime.fromisoformat(text) - _EPOCH) // timedelta(microseconds=1) * 1000
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         # A time without a zone cannot be subtracted, and raises TypeError.
         raise Rejected(f"{text!r} is not a point in the past: {_FORMS}", "bad-request") from None
     if at > now:

@@ -59,7 +59,7 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
             f"{url} cannot prove that it is a node of the token's cluster "
             f"({error.verify_message}); check the URL, and the clocks of both machines"
         ) from None
-    except (ssl.SSLError, http.client.HTTPException, ValueError):
+    except ssl.SSLError, http.client.HTTPException, ValueError:
         raise NotYet(f"{url} is not a node's port for joining; {_WHICH_URL}") from None
     except OSError as error:
         raise NotYet(

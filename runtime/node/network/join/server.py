@@ -149,7 +149,7 @@ class JoinServer:
         try:
             with connection, trio.move_on_after(_WITHIN_S):
                 await self._exchange(trio.SocketStream(connection), host)
-        except (trio.BrokenResourceError, OSError):
+        except trio.BrokenResourceError, OSError:
             pass
         except Exception:
             # A request, which anybody can send without a token, must never end the node.

@@ -123,7 +123,7 @@ class DamageMonitor:
             if not (run.paused and is_untouched):
                 await run.verify()
             await threads.run(_check_readable, run.files, abandon_on_cancel=True)
-        except (OSError, FilesReplaced, ViewLost):
+        except OSError, FilesReplaced, ViewLost:
             pass  # The next check tries again.
         except Incomparable as error:
             self._incomparable[run] = timeouts.now() if since is None else since

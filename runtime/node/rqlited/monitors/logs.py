@@ -131,7 +131,7 @@ def _has_stages(files: ReplicaFiles) -> bool:
     try:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
             return file.has_stages()
-    except (OSError, FilesReplaced, ViewLost, outer.Damaged):
+    except OSError, FilesReplaced, ViewLost, outer.Damaged:
         return False  # The snapshot has its own checks.
 
 

@@ -6,11 +6,9 @@ engine would wait behind it. Here a busy node takes longer for a round instead."
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
-
-T = TypeVar("T")
 
 AT_ONCE: Final = 8
 """How many checks run concurrently by default. It is more than one, so that an rqlited that hangs
@@ -20,7 +18,7 @@ _SLICE_S: Final = 0.001
 each check would cost more than most checks do."""
 
 
-async def visit(
+async def visit[T](
     items: Sequence[T], check: Callable[[T], Awaitable[None]], *, at_once: int = AT_ONCE
 ) -> None:
     """Call ``check`` for each item, with at most ``at_once`` calls in progress."""

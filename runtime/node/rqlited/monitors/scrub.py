@@ -204,7 +204,7 @@ def _complete_files(files: ReplicaFiles) -> list[Path]:
 def _next_page(files: ReplicaFiles) -> int:
     try:
         return max(1, int(files.scrubbed.read_text()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 1
 
 

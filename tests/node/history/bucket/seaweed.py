@@ -79,7 +79,7 @@ def seaweed(directory: Path) -> Generator[Seaweed]:
                 store.put("ready", b"yes")
                 store.delete("ready")
                 break
-            except (httpx.HTTPError, BaseError, OSError):
+            except httpx.HTTPError, BaseError, OSError:
                 assert process.poll() is None, log.read_text()[-2000:]
                 assert time.monotonic() < deadline, log.read_text()[-2000:]
                 time.sleep(0.1)

@@ -12,7 +12,6 @@ import trio
 
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.cli.spawned.node import children
-from runtime.common.machine.directories import matching
 from runtime.node.history import remnants
 from runtime.node.history.bucket.restore_test import SCRATCH
 from runtime.node.history.bucket.service import DIRECTORY
@@ -53,7 +52,7 @@ def files_with(text: bytes, nodes: list[Node]) -> set[str]:
     """Return the names of the replicas' files that contain this text."""
     names = set[str]()
     for node in nodes:
-        for file in matching(node.data, f"{node.app}_users/**/*"):
+        for file in node.data.glob(f"{node.app}_users/**/*"):
             with suppress(FileNotFoundError, IsADirectoryError):
                 if text in file.read_bytes():
                     names.add(file.name)
@@ -97,7 +96,7 @@ async def test_the_file_of_a_starting_replica_is_not_reported_as_damaged(tmp_pat
     async with single_node(tmp_path / "node", rqlite=rqlite, history={"keep": "1s"}) as node:
         await fill(node, "users", 1)
         await sleep([node], "users")
-        (file,) = matching(node.data, f"{node.app}_users/*/rqlite/db.sqlite")
+        (file,) = node.data.glob(f"{node.app}_users/*/rqlite/db.sqlite")
         async with trio.open_nursery() as nursery:
             with starts_held(node):
                 nursery.start_soon(node.post, "query", "users", ROWS)
