@@ -91,6 +91,16 @@ def test_no_two_files_of_the_engine_import_each_other() -> None:
     TopologicalSorter(needs).prepare()
 
 
+def test_node_never_takes_a_disk_error_for_a_missing_file() -> None:
+    """These methods of ``pathlib`` do, so the node uses :mod:`runtime.common.machine.lookup`."""
+    lenient = re.compile(r"(?<!entry)\.(exists|is_file|is_dir)\(\)|\.r?glob\(")
+    files = modules("runtime/node", "runtime/common", "runtime/sandbox", "runtime/gateway")
+    users = {
+        path.relative_to(ROOT).as_posix() for path in files if lenient.search(path.read_text())
+    }
+    assert users == {"runtime/gateway/api/console.py"}  # It lists files of Torpor itself.
+
+
 OWNERS = {
     "state": "replica",
     "process": "replica",

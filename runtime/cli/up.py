@@ -37,7 +37,7 @@ from runtime.cli.spawned.node import (
     write_settings,
 )
 from runtime.common.confinement import unconfined
-from runtime.common.machine import cores
+from runtime.common.machine import cores, lookup
 from runtime.common.machine.directories import make_directory, write_atomic
 from runtime.common.machine.ports import can_bind
 from runtime.common.settings.load import SettingsError, load
@@ -108,7 +108,7 @@ def _check_owner(directory: Path) -> None:
     nodes' own check would come too late, because the key, the settings and the logs are written
     there before it."""
     store.check_owner(directory)
-    for place in directory.glob("node[1-9]"):
+    for place in lookup.matching(directory, "node[1-9]"):
         store.check_owner(place)
         store.check_owner(place / "data")
 
@@ -116,7 +116,9 @@ def _check_owner(directory: Path) -> None:
 def _node_count(directory: Path, wanted: int | None) -> int:
     """Return the number of nodes to run. Raises :class:`NodeDidNotStart` if ``wanted`` differs from
     the number that the directory already has."""
-    existing = max((int(place.name[-1]) for place in directory.glob("node[1-9]")), default=0)
+    existing = max(
+        (int(place.name[-1]) for place in lookup.matching(directory, "node[1-9]")), default=0
+    )
     if existing and wanted not in (None, existing):
         raise NodeDidNotStart(f"{directory} has {existing} nodes, not {wanted}: name another --dir")
     return existing or wanted or 1
@@ -170,11 +172,11 @@ def _needs_founding(data_dir: Path) -> bool:
     """Return whether the node in ``data_dir`` has to found the cluster, because it is new or its
     founding was interrupted. The result is false for a node that has lost its store, which must not
     found its cluster again."""
-    if not (data_dir / DIRECTORY / SECRET).exists():
+    if not lookup.exists(data_dir / DIRECTORY / SECRET):
         return True
     # The node reports these errors itself when it starts.
     with suppress(*command.WILL_NOT_START), command.locked(data_dir):
-        return (data_dir / store.FILE).exists() and not command.has_cluster(data_dir)
+        return lookup.exists(data_dir / store.FILE) and not command.has_cluster(data_dir)
     return False
 
 
@@ -222,8 +224,8 @@ def _api_key(directory: Path) -> str:
     """Return the API key, and create it at the first start. The result is empty if the key's file
     was deleted later."""
     key_file = directory / "key"
-    key = key_file.read_text("ascii").strip() if key_file.exists() else ""
-    if not key and not (directory / "node1" / "node.yaml").exists():
+    key = key_file.read_text("ascii").strip() if lookup.exists(key_file) else ""
+    if not key and not lookup.exists(directory / "node1" / "node.yaml"):
         key, _digest = new_key()
         write_atomic(key_file, f"{key}\n".encode(), private=True)
     return key
@@ -233,7 +235,7 @@ def _application(directory: Path, key: str) -> str:
     """Return the application to which the directory's ``key`` belongs, or the first key in its
     settings if that one is gone. Up to version 0.6, a new directory got the application ``app``."""
     settings = directory / "node1" / "node.yaml"
-    keys = load(settings).security.api_keys if settings.exists() else ()
+    keys = load(settings).security.api_keys if lookup.exists(settings) else ()
     applications = {api_key.sha256: api_key.application for api_key in keys}
     return applications.get(digest_of(key)) or next(iter(applications.values()), APP)
 
@@ -244,9 +246,9 @@ def _new_port_blocks(directory: Path, count: int, listen: str | None) -> Sequenc
     port = (listen or "").rpartition(":")[2]
     reserved = int(port) if port.isdecimal() else 0  # The node reports a malformed address.
     settings_files = [directory / f"node{number}" / "node.yaml" for number in range(1, count + 1)]
-    missing = sum(not place.exists() for place in settings_files)
+    missing = sum(not lookup.exists(place) for place in settings_files)
     new = iter(port_blocks(missing, _PORTS, _PORTS, reserved=reserved))
-    return [None if place.exists() else next(new) for place in settings_files]
+    return [None if lookup.exists(place) else next(new) for place in settings_files]
 
 
 def _write_node_settings(

@@ -23,6 +23,7 @@ from attrs import evolve
 
 from protocol.state.founding import Founding
 from protocol.wire.codec import CodecError
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import Directories, DirectoryUnusable
 from runtime.common.machine.heap import use_one_arena
 from runtime.common.settings import logs
@@ -140,7 +141,7 @@ def found(settings: Settings, prepare: Callable[[], Founding] = Founding) -> Non
     """Found a new cluster in the data directory: check that a node could run on this machine, lock
     the directory, and call :func:`found_cluster`. Raises one of :data:`WILL_NOT_START`."""
     data_dir = settings.node.data_dir
-    if not data_dir.joinpath(FILE).exists():
+    if not lookup.exists(data_dir.joinpath(FILE)):
         check_machine(settings)
     with locked(data_dir):
         found_cluster(data_dir, prepare)
@@ -148,7 +149,7 @@ def found(settings: Settings, prepare: Callable[[], Founding] = Founding) -> Non
 
 def has_cluster(data_dir: Path) -> bool:
     """Whether a cluster was founded or joined in this locked directory."""
-    if not data_dir.joinpath(FILE).exists():
+    if not lookup.exists(data_dir.joinpath(FILE)):
         return False
     with Store(data_dir) as store:
         return bool(store.facts())
@@ -200,7 +201,7 @@ def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool
     history_secret = _history_secret(settings)
     confinement = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
-    is_new = not directories.data_dir.joinpath(FILE).exists()
+    is_new = not lookup.exists(directories.data_dir.joinpath(FILE))
     if is_new and not founds and not settings.discovery.bootstrap_peers:
         raise NotFounded(
             f"no cluster in {directories.data_dir}. If this node has data, name its directory with "

@@ -34,7 +34,7 @@ from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from runtime.common.machine import threads, timeouts
+from runtime.common.machine import lookup, threads, timeouts
 from runtime.common.machine.clock import wall_ns
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
@@ -90,7 +90,7 @@ class Ring:
         them. Returns the highest segment number, or 0 if there is no file."""
         sizes = [
             (int(path.stem), path.stat().st_size)
-            for path in self._directory.glob("*.rec")
+            for path in lookup.matching(self._directory, "*.rec")
             if path.stem.isdigit()
         ]
         self._sizes = dict(sorted(sizes))

@@ -13,6 +13,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import write_atomic
 from runtime.common.settings.load import Settings
 
@@ -31,7 +32,7 @@ def evidence(data_dir: Path) -> str | None:
     """Return the reason for which the data directory was marked as rolled back, or None if it has
     no marker."""
     marker = data_dir / FILE
-    return marker.read_text(errors="replace").strip() if marker.exists() else None
+    return marker.read_text(errors="replace").strip() if lookup.exists(marker) else None
 
 
 def message(settings: Settings, config: Path | None, cluster: str, peer: str, because: str) -> str:

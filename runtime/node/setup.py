@@ -19,7 +19,7 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.state.founding import Founding
-from runtime.common.machine import clock
+from runtime.common.machine import clock, lookup
 from runtime.common.machine.directories import sync_directory, write_atomic
 from runtime.common.operations.declaration import Rejected
 from runtime.common.settings import saved
@@ -288,7 +288,7 @@ class _Founder:
             file = history.secret_file or options.secret_file
             if file is None:
                 raise NotFounded("--bucket needs --secret-file, which is created if it is missing")
-            if not old_url and not file.exists():
+            if not old_url and not lookup.exists(file):
                 _write_secret(file, secrets.token_bytes(KEY_BYTES))
             secret = Secret.read(file)
             cluster = identity.cluster_id(identity.load(data_dir).secret)
@@ -404,14 +404,14 @@ def _of_another_cluster(data_dir: Path) -> NotJoined:
 
 
 def _has_cluster(data_dir: Path) -> bool:
-    if not data_dir.joinpath(FILE).exists():
+    if not lookup.exists(data_dir.joinpath(FILE)):
         return False
     try:
         with command.locked(data_dir):
             return command.has_cluster(data_dir)
     except InUse:
         # The lock may also be that of another command, which has not finished setting up.
-        if not data_dir.joinpath(STATUS).exists():
+        if not lookup.exists(data_dir.joinpath(STATUS)):
             raise
         return True
 

@@ -25,7 +25,7 @@ from typing import Final
 from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
-from runtime.common.machine import threads
+from runtime.common.machine import lookup, threads
 from runtime.common.machine.directories import make_directory, sync_file_system
 from runtime.node import version_file
 
@@ -122,7 +122,7 @@ def _sync_after_crash(directory: Path) -> None:
     file and rely on it, until a power cut brings the old one back. PostgreSQL syncs its data
     directory after a crash for the same reason."""
     try:
-        if directory.joinpath(f"{FILE}-wal").exists():
+        if lookup.exists(directory.joinpath(f"{FILE}-wal")):
             sync_file_system(directory)
     except OSError as error:
         raise StoreUnusable(f"cannot sync {directory}: {error.strerror}; check its disk") from None
@@ -136,7 +136,7 @@ class Store:
 
     def __init__(self, directory: Path, *, create: bool = False) -> None:
         self.path = directory / FILE
-        if not create and not self.path.exists():
+        if not create and not lookup.exists(self.path):
             raise StoreUnusable(f"{self.path} does not exist")
         _sync_after_crash(directory)
         try:

@@ -14,6 +14,7 @@ import msgspec
 
 from protocol.wire.versions import ClusterVersion, Versions, directory_mismatch
 from runtime import __version__
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import write_atomic
 
 FILE: Final = "version.json"
@@ -45,5 +46,5 @@ def write(data_dir: Path, row: ClusterVersion) -> None:
     """Write ``row`` durably to ``version.json``, unless the file has it already. Raises OSError."""
     path = data_dir / FILE
     text = msgspec.json.encode(row) + b"\n"
-    if not path.exists() or path.read_bytes() != text:
+    if not lookup.exists(path) or path.read_bytes() != text:
         write_atomic(path, text)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from typing import Final
 
 from attrs import fields, frozen
@@ -137,7 +138,7 @@ def run(
     stories = chosen(names, invariants)
     broken = False
     if jobs > 1 and len(stories) > 1:
-        with ProcessPoolExecutor(jobs) as pool:
+        with ProcessPoolExecutor(jobs, get_context("fork")) as pool:
             futures = [
                 pool.submit(_by_name, story.name, tuple(invariants), depth, states)
                 for story in stories

@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import nullcontext
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
 
 from tests.ablations.runtime import BUGS
@@ -35,7 +36,7 @@ def _search(options: argparse.Namespace) -> int:
     seeds = range(options.first, options.first + -(-options.lives // _LIVES_OF_A_SEED))
     total = Results()
     failures = 0
-    with ProcessPoolExecutor(options.jobs) as pool:
+    with ProcessPoolExecutor(options.jobs, get_context("fork")) as pool:
         outcomes = pool.map(partial(_of_seed, shrink=options.shrink, short=options.short), seeds)
         for seed, (results, failure) in zip(seeds, outcomes, strict=True):
             total.add(results)

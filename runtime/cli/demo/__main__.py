@@ -27,6 +27,7 @@ from rich.console import Console  # noqa: TID251 (it prints only its own data)
 from runtime.cli.demo.walk import APP, DATABASE, HIBERNATION, SELECT, CheckFailed, Walk
 from runtime.cli.spawned.cluster import spawned_cluster
 from runtime.cli.spawned.node import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
+from runtime.common.machine import lookup
 from runtime.common.trust.key_ring import new_key
 from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 
@@ -168,7 +169,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         console.print(f"torpor: {missing}", soft_wrap=True, markup=False)
         return 2
     directory: Path = (options.dir or Path(tempfile.mkdtemp(prefix="torpor-"))).absolute()
-    if (directory / "node1").exists():
+    if lookup.exists(directory / "node1"):
         console.print(
             f"torpor: {directory} was used before; name a new directory",
             soft_wrap=True,

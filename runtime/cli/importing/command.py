@@ -19,6 +19,7 @@ from runtime.cli.importing import folders
 from runtime.cli.importing.download import Remote, is_url
 from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
+from runtime.common.machine import lookup
 from runtime.common.pages.convert import read_trailer
 from runtime.common.sql.import_findings import Findings
 from runtime.node.rqlited.salvage import RAFT_LOG
@@ -81,11 +82,11 @@ def import_(
         replace=replace, dry_run=dry_run, trust=trust, command_line=admin.command_line
     )
     origin = Remote.of(source, token) if is_url(source) else Path(source)
-    if isinstance(origin, Path) and not origin.exists():
+    if isinstance(origin, Path) and not lookup.exists(origin):
         raise click.UsageError(f"{source} does not exist")
     if replace and not dry_run:
         admin.name_cluster()
-    if isinstance(origin, Remote) or not origin.is_dir() or (origin / RAFT_LOG).exists():
+    if isinstance(origin, Remote) or not lookup.is_dir(origin) or lookup.exists(origin / RAFT_LOG):
         importer.import_source(origin, target(database, admin))
     elif database.partition("/")[2].count("*") == 1:
         importer.import_folder(origin, pattern_target(database, admin))

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.common.machine import lookup
 from torpor.cli.errors import Failed
 from torpor.cli.output import echo
 
@@ -31,7 +32,7 @@ def tenants(folder: Path, app: str, pattern: str) -> dict[str, Path]:
     for entry in entries:
         if entry.name.startswith(".") or entry.name.endswith(_AUXILIARY_SUFFIXES):
             continue
-        if entry.is_dir() or not (match := _SOURCE.fullmatch(entry.name)):
+        if lookup.is_dir(entry) or not (match := _SOURCE.fullmatch(entry.name)):
             echo(f"skipped {entry}: it is not a file that ends with {endings}", err=True)
             continue
         name = pattern.replace("*", match[1])

@@ -21,6 +21,7 @@ from attrs import frozen
 
 from runtime.cli.importing import scripts
 from runtime.cli.importing.download import Remote
+from runtime.common.machine import lookup
 from runtime.common.pages import outer
 from runtime.common.pages.convert import DamagedTrailer
 from runtime.common.pages.layout import is_outer_file
@@ -79,7 +80,7 @@ def opened(origin: Path | Remote, trust: Trust | None = None) -> Generator[Sourc
     Raft log and its database file. Raises :class:`Failed`, also for read errors within the
     block."""
     name = origin.url if isinstance(origin, Remote) else origin
-    if trust is not None and not (isinstance(origin, Path) and origin.is_dir()):
+    if trust is not None and not (isinstance(origin, Path) and lookup.is_dir(origin)):
         raise Failed(f"--trust is for the data directory of an rqlite, and {name} is not one")
     try:
         with tempfile.TemporaryDirectory(prefix="torpor-import-") as directory:
@@ -110,13 +111,13 @@ def _as_file(path: Path, place: Path, trust: Trust | None) -> tuple[Path, list[s
     either the source itself or a new file in the directory ``place``. Also return the notes on what
     was changed while a script was loaded."""
     copy = place / "copy.sqlite"
-    if path.is_dir():
+    if lookup.is_dir(path):
         with stopped(path):
             file = _of_directory(path, place, trust)
         return _plain(file, place), []
-    if not path.is_file():
+    if not lookup.is_file(path):
         raise Failed(f"{path} is not an ordinary file: save it as one first")
-    if path.name == _RQLITE_FILE and path.with_name(RAFT_LOG).exists():
+    if path.name == _RQLITE_FILE and lookup.exists(path.with_name(RAFT_LOG)):
         raise Failed(f"{path} may lack writes that are in Raft's log: import {path.parent} instead")
     if _header(path).startswith(_GZIP):
         with gzip.open(path) as packed, (place / "unpacked").open("wb") as unpacked:
@@ -163,7 +164,7 @@ def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
     agree with the replay, unless the user chooses one of the two."""
     rqlited_file = directory / _RQLITE_FILE
     replayed = place / "replayed.sqlite"
-    if trust != "log" and not rqlited_file.exists():
+    if trust != "log" and not lookup.exists(rqlited_file):
         raise Failed(
             f"{directory} has no {_RQLITE_FILE}. If rqlited ran with -on-disk-path, copy that file "
             f"and its -wal here as {_RQLITE_FILE} and {_RQLITE_FILE}-wal. If it is lost, "
@@ -253,8 +254,8 @@ def _stamps(path: Path) -> _Stamps:
     """Return the inode, size and modification time of each non-empty file of a source. The key is
     the suffix that is appended to ``path`` to name that file."""
     stamps: _Stamps = {}
-    for ending in (f"/{RAFT_LOG}",) if path.is_dir() else ("", *_LOGS):
+    for ending in (f"/{RAFT_LOG}",) if lookup.is_dir(path) else ("", *_LOGS):
         file = Path(f"{path}{ending}")
-        if file.exists() and (stat := file.stat()).st_size:
+        if lookup.exists(file) and (stat := file.stat()).st_size:
             stamps[ending] = (stat.st_ino, stat.st_size, stat.st_mtime_ns)
     return stamps

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Generator
 from pathlib import Path
@@ -33,8 +34,11 @@ class Upload:
         miss."""
         file = Path(path).resolve()
         for log in (Path(f"{file}-wal"), Path(f"{file}-journal")):
-            if log.exists() and log.stat().st_size:
-                raise ValueError(f"{log} is not empty: close the database, or use torpor import")
+            with contextlib.suppress(FileNotFoundError):
+                if log.stat().st_size:
+                    raise ValueError(
+                        f"{log} is not empty: close the database, or use torpor import"
+                    )
         status = file.stat()
         return cls(file, status.st_size, status.st_mtime_ns, progress)
 

@@ -2,8 +2,9 @@
 
 - Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits), ``uploads``
   (the files of imports).
-- Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed),
-  ``inotify`` (what other processes do to one), ``memory_files`` (files that never reach a disk).
+- Files: ``state_files`` (small files beside the store), ``lookup`` (whether a file exists),
+  ``file_stat`` (whether it has changed), ``inotify`` (what other processes do to one),
+  ``memory_files`` (files that never reach a disk).
 - Processes: ``processes`` (identify, measure, kill); ``loading`` (the imports of a new process);
   ``heap`` (malloc); ``system`` (whether this operating system can run a node).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``sockets``,

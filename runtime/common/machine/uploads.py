@@ -15,6 +15,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from runtime.common.machine import lookup
+
 DIRECTORY: Final = ".uploads"
 """The name of the folder for uploads, in the data directory."""
 UPLOADED: Final = "uploaded"
@@ -44,7 +46,7 @@ def place(uploads: Path) -> Generator[Path]:
 def sweep(uploads: Path) -> None:
     """Delete the directories that no worker has locked. An empty directory is left alone, because
     its worker may be about to lock it."""
-    for path in {file.parent for file in uploads.glob("*/*")}:
+    for path in {file.parent for file in lookup.matching(uploads, "*/*")}:
         with suppress(OSError), _locked(path):
             shutil.rmtree(path)
 

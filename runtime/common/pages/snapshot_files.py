@@ -23,6 +23,7 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final
 
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import ReplicaFiles, sync_directory, write_atomic
 from runtime.common.pages.boltdb import Unreadable, backwards
 
@@ -51,7 +52,7 @@ def snapshot_end(files: ReplicaFiles) -> tuple[int, int]:
     0) if there is no snapshot."""
     ends = (
         _term_and_index(path.parent)
-        for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}")
+        for path in lookup.matching(files.rqlite.joinpath(SNAPSHOTS), f"*-*-*/{META}")
     )
     return max(((order[0], order[1]) for order in ends if order is not None), default=(0, 0))
 
@@ -63,22 +64,27 @@ def snapshot_index(files: ReplicaFiles) -> int:
 def incoming_bytes(files: ReplicaFiles) -> int:
     """Return how many bytes rqlited has written of a snapshot that it is receiving or taking.
     Raises OSError if the snapshot is completed during this call."""
-    return sum(path.stat().st_size for path in files.rqlite.joinpath(SNAPSHOTS).glob("*/*.data"))
+    return sum(
+        path.stat().st_size
+        for path in lookup.matching(files.rqlite.joinpath(SNAPSHOTS), "*/*.data")
+    )
 
 
 def snapshot_file(files: ReplicaFiles) -> Path | None:
     """The SQLite file from which the next start restores the database. None if there is no
     snapshot, or if one is under way or has failed."""
     folder = files.rqlite / SNAPSHOTS
-    names = [path.parent.name for path in folder.glob(f"*-*-*/{META}")]
-    if len(names) != 1 or folder.joinpath(FULL_NEEDED).exists():
+    names = [path.parent.name for path in lookup.matching(folder, f"*-*-*/{META}")]
+    if len(names) != 1 or lookup.exists(folder.joinpath(FULL_NEEDED)):
         return None
     return folder / f"{names[0]}.db"
 
 
 def snapshot_directories(files: ReplicaFiles) -> list[Path]:
     """Return the directories of the snapshots that rqlited has published, the oldest first."""
-    folders = (path.parent for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
+    folders = (
+        path.parent for path in lookup.matching(files.rqlite.joinpath(SNAPSHOTS), f"*-*-*/{META}")
+    )
     ordered = sorted(
         (order, path) for path in folders if (order := _term_and_index(path)) is not None
     )
@@ -90,7 +96,7 @@ def delete_all_except(directory: Path, file: Path) -> None:
     ``directory`` and its SQLite ``file``. rqlited would otherwise apply a leftover write-ahead log,
     or fail on a snapshot that was partly deleted. Raises OSError."""
     for path in {*directory.parent.iterdir()} - {directory, file}:
-        if path.is_dir():
+        if lookup.is_dir(path):
             shutil.rmtree(path)
         else:
             path.unlink()
@@ -107,13 +113,13 @@ def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
     if not databases:
         return None
     wal = Path(f"{databases[0]}-wal")
-    candidates = databases[:2] if wal.exists() else databases[:1]
-    return next(((file, wal) for file in candidates if file.exists()), None)
+    candidates = databases[:2] if lookup.exists(wal) else databases[:1]
+    return next(((file, wal) for file in candidates if lookup.exists(file)), None)
 
 
 def snapshot_bytes(files: ReplicaFiles) -> int:
     """Return the size of the :func:`newest_snapshot`, or 0 if there is none. Raises OSError."""
-    return sum(path.stat().st_size for path in newest_snapshot(files) or () if path.exists())
+    return sum(path.stat().st_size for path in newest_snapshot(files) or () if lookup.exists(path))
 
 
 def is_unfinished(files: ReplicaFiles) -> bool:
@@ -132,8 +138,8 @@ def repair(files: ReplicaFiles) -> str:
     of the repair. The result is empty if no repair was needed or possible. Raises OSError."""
     snapshots = [
         path
-        for path in files.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")
-        if path.joinpath(META).exists()
+        for path in lookup.matching(files.rqlite.joinpath(SNAPSHOTS), "*-*-*")
+        if lookup.exists(path.joinpath(META))
     ]
     intact = {path: meta for path in snapshots if (meta := _read_meta(path)) is not None}
     torn = [path for path in snapshots if path not in intact]
@@ -200,10 +206,10 @@ def _term_and_index(path: Path) -> tuple[int, int] | None:
 
 def _set_aside(files: ReplicaFiles, path: Path) -> None:
     aside = files.path / ASIDE
-    if aside.exists():
+    if lookup.exists(aside):
         shutil.rmtree(aside)
     aside.mkdir(mode=0o700)
-    for part in path.parent.glob(f"{path.name}.*"):
+    for part in lookup.matching(path.parent, f"{path.name}.*"):
         part.rename(aside / part.name)
     # Move the directory last, so that a repair that is interrupted earlier is done again.
     path.rename(aside / path.name)

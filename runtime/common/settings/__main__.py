@@ -13,6 +13,7 @@ from typing import Final
 
 import attrs
 
+from runtime.common.machine import lookup
 from runtime.common.settings import load as settings
 from runtime.common.settings.file import SettingsError
 from runtime.common.settings.removed import REMOVED
@@ -77,7 +78,7 @@ def main(arguments: Sequence[str]) -> int:
             PAGE.write_text(page(), encoding="utf-8")
             return 0
         case ["--markdown", "--check"]:
-            if PAGE.exists() and PAGE.read_text(encoding="utf-8") == page():
+            if lookup.exists(PAGE) and PAGE.read_text(encoding="utf-8") == page():
                 return 0
             print(f"{PAGE.name} is stale: run `make pages`", file=sys.stderr)
             return 1

@@ -26,7 +26,7 @@ import trio
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.wire.records import Generation, LogEnd, Origin, Position
-from runtime.common.machine import clock, threads
+from runtime.common.machine import clock, lookup, threads
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages import boltdb
@@ -182,7 +182,7 @@ class Archiver:
         on an error."""
         history = self.history(files.incarnation)
         with suppress(HistoryError, OSError):
-            if not files.verified.exists():
+            if not lookup.exists(files.verified):
                 # The replica's snapshot was never verified, so it may have rows that history
                 # cannot rebuild.
                 return False
@@ -209,7 +209,7 @@ class Archiver:
             return
         generation = replica.record.generation
         history = self.history(incarnation)
-        if not generation.evicted or history.path.exists():
+        if not generation.evicted or lookup.exists(history.path):
             async with self.log_lock(incarnation):
                 self._linked(incarnation, await self.thread(history.begin, generation))
 

@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Final
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position
-from runtime.common.machine import clock
+from runtime.common.machine import clock, lookup
 from runtime.common.machine.directories import ReplicaFiles, sync_directory, sync_file
 from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.common.pages import boltdb, outer
@@ -319,7 +319,7 @@ class History:
         def state() -> object:
             stat = source.stat()
             wal = source.with_name(f"{source.name}-wal")
-            if snapshot_file(files) != source or (wal.exists() and wal.stat().st_size):
+            if snapshot_file(files) != source or (lookup.exists(wal) and wal.stat().st_size):
                 raise FileNotFoundError(source)
             return stat.st_ino, stat.st_size, stat.st_mtime_ns
 
@@ -620,7 +620,7 @@ class History:
         # Delete the newest first, so that no checkpoint is left without the one that it builds on.
         self.delete(reversed(needless))
         for ending in (segments.DRAFT, DAMAGED):
-            for path in self.path.glob(f"*{ending}"):
+            for path in lookup.matching(self.path, f"*{ending}"):
                 with suppress(FileNotFoundError):
                     if clock.file_age(path.stat().st_ctime) > _ABANDONED_S:
                         path.unlink()

@@ -27,7 +27,7 @@ from attrs import define, field, frozen
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.report import views
-from runtime.common.machine import clock, threads, timeouts
+from runtime.common.machine import clock, lookup, threads, timeouts
 from runtime.common.machine.directories import Aside, Directories
 from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history.errors import HistoryError
@@ -232,6 +232,8 @@ def _measure(aside: Aside) -> Kept:
         app = DatabaseName.of_internal(aside.files.name).app
     # The size cannot be read if the replica never had rows, or if its process was killed.
     with suppress(OSError):
-        files = sum(file.stat().st_size for file in aside.place.rglob("*") if file.is_file())
+        files = sum(
+            file.stat().st_size for file in lookup.below(aside.place) if lookup.is_file(file)
+        )
         size = wal.size(aside.files)
     return Kept(app, aside.files.incarnation, aside.since, size, files, aside)

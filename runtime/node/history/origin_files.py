@@ -28,7 +28,7 @@ from protocol.local import overload
 from protocol.serve import sealed
 from protocol.state.node import NodeState
 from protocol.wire.records import Position, Record
-from runtime.common.machine import randomness, threads
+from runtime.common.machine import lookup, randomness, threads
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.machine.reserve import DiskReserve, Reservation
 from runtime.node.history import prebuilds
@@ -137,7 +137,7 @@ class OriginFiles:
         replica = self._state.replicas.get(files.incarnation)
         if replica is not None and replica.process.state != "none":
             return
-        if files.path.exists() and not bootstrap.has_data(files):
+        if lookup.exists(files.path) and not bootstrap.has_data(files):
             place = self._scratch()
             self._directories.move(files, place)
             self._tasks.start_soon(threads.run, lambda: shutil.rmtree(place, ignore_errors=True))
@@ -163,7 +163,7 @@ class OriginFiles:
         if kept.generation:
             return Position(kept.generation, kept.seal.applied)
         generation = self._directories.generation(files)
-        if generation is None or not files.verified.exists() or files.suspect.exists():
+        if generation is None or not lookup.exists(files.verified) or lookup.exists(files.suspect):
             return None
         return Position(generation, kept.seal.applied)
 

@@ -28,7 +28,7 @@ from cachetools import TTLCache
 from protocol.inputs import PutToSleep
 from protocol.state.replica import Replica
 from protocol.wire.records import Record, Version
-from runtime.common.machine import clock, timeouts
+from runtime.common.machine import clock, lookup, timeouts
 from runtime.common.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.common.pages import boltdb, log_check, outer
 from runtime.common.pages.snapshot_files import snapshot_end, snapshot_file
@@ -178,7 +178,7 @@ class Remnants(Service):
         :class:`_NeedsSnapshot` if an old log has writes after the snapshot."""
         if self._directories.generation(files) != generation:
             return
-        last = (files.compacted if files.compacted.exists() else files.marker).stat().st_mtime
+        last = (files.compacted if lookup.exists(files.compacted) else files.marker).stat().st_mtime
         # Any difference between the two times counts as a change of the log. Their order would
         # prove nothing, because the clock may have been wrong.
         changed = files.raft_log.stat().st_mtime
@@ -189,7 +189,7 @@ class Remnants(Service):
         if not (is_old or (is_large and sealed)):
             return
         # The entries may go only if both the snapshot and history have them (H2).
-        if snapshot_file(files) is None or files.suspect.exists() or may_be_torn(files):
+        if snapshot_file(files) is None or lookup.exists(files.suspect) or may_be_torn(files):
             return
         term, index = snapshot_end(files)
         if any(entry.write() for entry in boltdb.between(files.raft_log, index + 1, 1 << 62)):
@@ -246,7 +246,7 @@ def _oldest_rows(files: ReplicaFiles) -> float:
     """Return when the oldest idempotency key whose stored result contains rows was stored, in Unix
     seconds, or infinity if there is none. A stored error counts too, because its message can quote
     a value. This blocks."""
-    if not files.database.exists():
+    if not lookup.exists(files.database):
         return math.inf
     logs = (files.wal, files.wal_index) if files.wal_bytes else ()
     with outer.opened(files.database, *logs) as file:

@@ -23,7 +23,7 @@ from protocol.cluster import directory
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from protocol.wire.records import Position
-from runtime.common.machine import clock, timeouts
+from runtime.common.machine import clock, lookup, timeouts
 from runtime.common.machine.directories import Directories
 from runtime.common.machine.reserve import DiskReserve, InsufficientSpace
 from runtime.node.history import compaction
@@ -220,7 +220,7 @@ class Retention(Service):
             known = known or directory.dropped(state, history.id)
 
         def expired() -> bool:
-            if any(history.path.joinpath(name).exists() for name in OTHERS):
+            if any(lookup.exists(history.path.joinpath(name)) for name in OTHERS):
                 return False
             own = [segment for segment in history.segments() if segment.history == history.id]
             # Also use the time of the newest segment, because the directory's modification time is

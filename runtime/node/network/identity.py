@@ -21,6 +21,7 @@ from typing import Final
 
 from attrs import field, frozen
 
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import sync_directory, sync_file, write_atomic
 from runtime.node.network.keyring import Keyring
 
@@ -86,7 +87,7 @@ def adopt(data_dir: Path, secret_file: Path | None) -> None:
     already. Raises OSError and :class:`IdentityUnusable`."""
     own_file = data_dir / DIRECTORY / SECRET
     if secret_file is None:
-        if not own_file.exists():
+        if not lookup.exists(own_file):
             raise IdentityUnusable(
                 f"no cluster secret: copy {DIRECTORY}/{SECRET} from the data directory "
                 f"of a node of the cluster to {own_file} "
@@ -95,7 +96,7 @@ def adopt(data_dir: Path, secret_file: Path | None) -> None:
         _write_missing(data_dir, _read_keyring(own_file))
         return
     keyring = _read_keyring(secret_file)
-    if own_file.exists() and _read_keyring(own_file).founding != keyring.founding:
+    if lookup.exists(own_file) and _read_keyring(own_file).founding != keyring.founding:
         raise IdentityUnusable(
             f"{secret_file} and {own_file} are secrets of two clusters; "
             "remove the one of the cluster that this node should not join"
@@ -117,11 +118,11 @@ def _write_missing(data_dir: Path, keyring: Keyring) -> None:
 
     directory = data_dir / DIRECTORY
     directory.mkdir(mode=0o700, exist_ok=True)
-    if not (directory / KEY).exists():
+    if not lookup.exists(directory / KEY):
         key = Ed25519PrivateKey.generate()
         text = _PRIVATE_HEAD + key.private_bytes_raw() + key.public_key().public_bytes_raw()
         write_atomic(directory / KEY, text, private=True)
-    if not (directory / SECRET).exists():
+    if not lookup.exists(directory / SECRET):
         store(data_dir, keyring)
     # Always sync, because the operator or an earlier start may have left unsynced files.
     sync_file(directory / SECRET)

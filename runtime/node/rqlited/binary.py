@@ -27,6 +27,8 @@ from typing import Final
 
 from attrs import frozen
 
+from runtime.common.machine import lookup
+
 TESTED: Final = "8.26.7"
 SUPPORTED: Final = (TESTED, "8.26.8")
 MAJOR: Final = 8
@@ -110,14 +112,14 @@ def _installed() -> Iterator[tuple[Path, str]]:
         prefix / "rqlited" / "bin" / "rqlited",
         prefix / "rqlited" / "rqlited",
     ):
-        if path.is_file():
+        if lookup.is_file(path):
             yield path, "this installation"
 
 
 def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
     """Run the program at ``path`` to learn its version and flags. Raises :class:`RqlitedMissing` if
     it is no supported rqlited. ``source`` says in that error where the path came from."""
-    if not path.is_file():
+    if not lookup.is_file(path):
         raise RqlitedMissing(
             f"{source} names {path}, which is not a file; point it at an {REQUIRED}"
         )

@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from runtime.common.machine import threads
+from runtime.common.machine import lookup, threads
 from runtime.common.machine.directories import (
     Directories,
     ReplicaFiles,
@@ -72,7 +72,7 @@ def delete_unfinished(files: ReplicaFiles) -> None:
 def has_data(files: ReplicaFiles) -> bool:
     """Return whether the replica's directory has more than an interrupted bootstrap or an origin
     file (:mod:`runtime.node.history.origin_files`)."""
-    return files.marker.exists() or files.raft_log.exists()
+    return lookup.exists(files.marker) or lookup.exists(files.raft_log)
 
 
 def _index(spec: StartSpec) -> int:
@@ -87,7 +87,7 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
     has nothing worth keeping, so it is deleted."""
     if has_data(files):
         directories.set_aside(files)
-    elif files.path.exists():
+    elif lookup.exists(files.path):
         with suppress(FileNotFoundError):
             shutil.rmtree(files.rqlite)
         # Errors are ignored, because an export of the origin file may be writing in this directory.

@@ -31,7 +31,7 @@ import trio
 from attrs import frozen
 
 from runtime.common.confinement import confined_start
-from runtime.common.machine import priority, processes, threads
+from runtime.common.machine import lookup, priority, processes, threads
 from runtime.common.machine.directories import (
     Directories,
     ReplicaFiles,
@@ -185,7 +185,7 @@ def _last_change(run: Run, config: ProcessConfig) -> int:
     of this time shows that a long preparation is making progress. Raises OSError."""
     history = config.directories.histories / run.spec.incarnation
     directories = run.files.path, history, config.directories.prebuilt(run.spec.incarnation)
-    files = (path for directory in directories for path in directory.rglob("*"))
+    files = (path for directory in directories for path in lookup.below(directory))
     return max((path.stat().st_mtime_ns for path in files), default=0)
 
 

@@ -23,6 +23,7 @@ from typing import ClassVar, Final, Literal
 import structlog
 from attrs import field, frozen, validators
 
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.common.machine.ports import LOOPBACK
 from runtime.common.pages.snapshot_files import repair
@@ -159,7 +160,7 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
     :func:`runtime.common.machine.directories.make_durable`. Raises :class:`DataMissing`, OSError if
     the disk fails, and ValueError for an invalid name."""
     files = directories.replica(spec.name, spec.incarnation)
-    if any(files.rqlite.joinpath(name).exists() for name in FOREIGN):
+    if any(lookup.exists(files.rqlite.joinpath(name)) for name in FOREIGN):
         raise DataForeign(
             "rqlite 9 or 10 has written to this database, but only 8 works here, so "
             "nothing was touched; to recover the data, "

@@ -24,7 +24,7 @@ import trio
 from attrs import Factory, define, evolve, field
 
 from protocol import limits
-from runtime.common.machine import threads, timeouts
+from runtime.common.machine import lookup, threads, timeouts
 from runtime.common.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.common.pages import outer
 from runtime.common.pages.log_check import Anchor, Comparison, LogCheck, Unknown
@@ -379,7 +379,11 @@ class Run:
         not, the running process may have the last copy of the data
         (:mod:`runtime.node.rqlited.monitors.deleted`)."""
         files = self.files
-        return files.marker.exists() and files.raft_log.exists() and snapshot_index(files) > 0
+        return (
+            lookup.exists(files.marker)
+            and lookup.exists(files.raft_log)
+            and snapshot_index(files) > 0
+        )
 
     async def snapshot(self, within: float) -> Reached:
         """Make rqlited take a snapshot, which checkpoints the WAL into the database file. Then
@@ -474,7 +478,7 @@ class Run:
     async def sync_received(self) -> None:
         """Sync a snapshot that a leader may have sent. The engine must not learn the applied index
         before that, because it then removes the member that this one replaces. Raises OSError."""
-        if self.files.suspect.exists() and not verification.is_verified(self.files):
+        if lookup.exists(self.files.suspect) and not verification.is_verified(self.files):
             await self._sync()
             # rqlited creates the log and the folder of snapshots without syncing their names.
             await threads.run(sync_directory, self.files.rqlite)

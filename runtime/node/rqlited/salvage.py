@@ -18,6 +18,7 @@ from typing import Final
 
 import httpx
 
+from runtime.common.machine import lookup
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.machine.ports import LOOPBACK, free_port
 from runtime.node.rqlited.binary import Binary
@@ -48,10 +49,10 @@ def stopped(directory: Path) -> Generator[None]:
     """Lock a data directory, so that no rqlited starts on it during the block. Raises
     :class:`SalvageFailed` unless the directory belongs to an rqlited 8 that has exited."""
     log = directory / RAFT_LOG
-    if not log.is_file() or not log.stat().st_size:
+    if not lookup.is_file(log) or not log.stat().st_size:
         raise SalvageFailed(f"{directory} is not an rqlite data directory: it has no {RAFT_LOG}")
     advice = "import its backup instead: curl -o backup.sqlite HOST:4001/db/backup"
-    if any(directory.joinpath(name).exists() for name in FOREIGN):
+    if any(lookup.exists(directory.joinpath(name)) for name in FOREIGN):
         raise SalvageFailed(f"rqlite 9 or 10 has written {directory}; {advice}")
     with log.open("rb") as log_file:
         try:
@@ -71,7 +72,7 @@ def replay(binary: Binary, directory: Path, file: Path) -> int:
         files = Directories(scratch).replica("rqlite_copy", 32 * "0")
         # rqlited makes db.sqlite anew, from its snapshot and its log.
         shutil.copytree(directory, files.rqlite, ignore=shutil.ignore_patterns("db.sqlite*"))
-        for copied in files.path.rglob("*"):
+        for copied in lookup.below(files.path):
             copied.chmod(0o700)  # The original may be protected against writing.
         files.temporary.mkdir()
         ports = free_port(LOOPBACK), free_port(LOOPBACK)

@@ -35,7 +35,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from runtime.common.machine import threads
+from runtime.common.machine import lookup, threads
 from runtime.common.machine.directories import ReplicaFiles, sync_directory, sync_file, write_atomic
 from runtime.common.pages import boltdb, log_check, outer
 from runtime.common.pages.log_check import Anchor, LacksWrites
@@ -111,7 +111,7 @@ def was_written_since_verified(files: ReplicaFiles) -> bool:
     later one from its leader."""
     verified = last_verified(files)
     snapshot = newest_snapshot(files)
-    if verified is None or snapshot is None or files.unsynced.exists():
+    if verified is None or snapshot is None or lookup.exists(files.unsynced):
         return False
     try:
         is_newer = snapshot[0].stat().st_mtime_ns > files.verified.stat().st_mtime_ns
@@ -124,13 +124,17 @@ def may_be_torn(files: ReplicaFiles) -> bool:
     """Return whether the snapshot has been changed in place, and was not synced afterwards. rqlited
     durably publishes the new index before it changes a page, so a snapshot that still has its
     mark ``verified`` is untouched."""
-    return files.unsynced.exists() and not is_verified(files)
+    return lookup.exists(files.unsynced) and not is_verified(files)
 
 
 def is_trusted(files: ReplicaFiles) -> bool:
     """Return whether the snapshot has been checked and synced, and is not marked as suspect or
     unsynced, so that rqlited may start without :func:`repair`."""
-    return is_verified(files) and not files.suspect.exists() and not files.unsynced.exists()
+    return (
+        is_verified(files)
+        and not lookup.exists(files.suspect)
+        and not lookup.exists(files.unsynced)
+    )
 
 
 def _newest_anchor(files: ReplicaFiles) -> Anchor | None:

@@ -26,7 +26,7 @@ import msgspec
 import structlog
 import trio
 
-from runtime.common.machine import clock, threads
+from runtime.common.machine import clock, lookup, threads
 from runtime.common.operations.admin import AUDIT, AuditEntry, AuditPage, ReadAudit
 from runtime.common.operations.declaration import PAGE, Identity
 from runtime.node.network.peer_query import PeerQuery
@@ -272,7 +272,7 @@ class AuditLog(Service):
         return self._select(f"at < ?{where} ORDER BY at DESC LIMIT ?", values)
 
     def _select(self, clauses: str, values: list[Any]) -> Rows:
-        if not self._path.exists():
+        if not lookup.exists(self._path):
             return []
         with self._open() as file:
             file.executescript(_SCHEMA)

@@ -177,7 +177,9 @@ def changes(
 
 def _load_cursors(file: Path | None) -> dict[str, str]:
     try:
-        return dict(json.loads(file.read_text())) if file is not None and file.exists() else {}
+        return dict(json.loads(file.read_text())) if file is not None else {}
+    except FileNotFoundError:
+        return {}
     except (OSError, ValueError, TypeError) as error:
         raise Failed(f"{file} is not a file of cursors ({error}): name another file") from None
 

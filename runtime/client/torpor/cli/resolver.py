@@ -218,6 +218,8 @@ def _has_node(directory: Path) -> bool:
     many projects have a folder ``data`` of their own. A node of ``torpor up`` counts only while it
     runs, since its data stays after it has stopped."""
     try:
-        return (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).exists()
-    except PermissionError:  # The directory probably belongs to the node of another user.
-        return True
+        (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).stat()
+    except OSError as error:
+        # A directory that we may not read probably belongs to the node of another user.
+        return isinstance(error, PermissionError)
+    return True

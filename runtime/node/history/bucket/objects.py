@@ -19,7 +19,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from runtime.common.machine import clock, randomness
+from runtime.common.machine import clock, lookup, randomness
 from runtime.common.machine.directories import (
     make_directory,
     sync_directory,
@@ -247,7 +247,7 @@ class Objects:
         """If the bucket is a local directory, durably delete the unfinished files that interrupted
         uploads have left in ``folder``."""
         if self._directory is not None:
-            for draft in (self._directory / self._path(folder)).glob(f"*{_DRAFT}"):
+            for draft in lookup.matching(self._directory / self._path(folder), f"*{_DRAFT}"):
                 with self._request("delete"):
                     draft.unlink(missing_ok=True)
                     self._sync(folder)
@@ -283,7 +283,7 @@ class Objects:
 
         self.requests[kind] += 1
         # Without this check, a volume that is not mounted would look like an empty bucket.
-        if self._directory is not None and not self._directory.is_dir():
+        if self._directory is not None and not lookup.is_dir(self._directory):
             raise Unavailable(f"the bucket {self.url} is not a directory; create or mount it")
         try:
             yield

@@ -32,7 +32,7 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import SetPreference
 from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
 from protocol.wire.versions import Since
-from runtime.common.machine import clock, threads
+from runtime.common.machine import clock, lookup, threads
 from runtime.common.machine.directories import (
     Directories,
     ReplicaFiles,
@@ -154,7 +154,7 @@ class Dropped(Service):
         """A counter that is incremented whenever a dropped replica's log has been archived, so that
         other services can poll for changes."""
         self._deleted: set[str] = set()
-        for file in directories.histories.glob(f"*/{NOTE}"):
+        for file in lookup.matching(directories.histories, f"*/{NOTE}"):
             with suppress(OSError, msgspec.MsgspecError):
                 self.notes[file.parent.name] = msgspec.json.decode(file.read_bytes(), type=Note)
 
@@ -188,7 +188,7 @@ class Dropped(Service):
             # members have its data.
             self._directories.set_aside(files, durable=False)
             return
-        if key in self.notes or (key in self._deleted and not files.path.exists()):
+        if key in self.notes or (key in self._deleted and not lookup.exists(files.path)):
             return
         self.notes[key] = note
         self._added.set()
@@ -265,7 +265,7 @@ class Dropped(Service):
             async with archiver.files_lock(incarnation), archiver.log_lock(incarnation):
                 note = self.notes[incarnation] = await archiver.thread(self._archive, note, files)
             self.changes += 1
-        if files.path.exists():
+        if lookup.exists(files.path):
             await archiver.thread(self._directories.delete, files)
 
     def _archive(self, note: Note, files: ReplicaFiles) -> Note:

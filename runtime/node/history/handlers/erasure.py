@@ -13,7 +13,15 @@ import msgspec
 import trio
 
 from protocol.report.advice import Finding
-from runtime.common.machine import clock, randomness, state_files, threads, timeouts, uploads
+from runtime.common.machine import (
+    clock,
+    lookup,
+    randomness,
+    state_files,
+    threads,
+    timeouts,
+    uploads,
+)
 from runtime.common.machine.directories import Directories
 from runtime.common.operations import history as operations
 from runtime.common.operations.admin import DROP
@@ -231,7 +239,7 @@ class Erasures(Service):
         # Convert the cluster's time to this machine's own clock, by which the kernel has set the
         # files' modification times.
         before = order.before and order.before + clock.wall() - clock.now()
-        for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
+        for file in lookup.matching(directories.histories, f"staged-*/{STAGED_FOR}"):
             if file.read_text() == order.internal and file.stat().st_mtime < before:
                 await self._histories.delete(file.parent.name)
         await threads.run(uploads.sweep, directories.data_dir / uploads.DIRECTORY)

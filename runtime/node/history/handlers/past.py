@@ -33,7 +33,7 @@ import trio
 from protocol import limits
 from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
-from runtime.common.machine import clock, randomness, threads, timeouts
+from runtime.common.machine import clock, lookup, randomness, threads, timeouts
 from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import PAGE, Identity, Named, Rejected, RowCounts
 from runtime.common.operations.history import NOW
@@ -192,7 +192,7 @@ class Past(Service):
         """Delete the files of past states of an erased database that no gateway worker has taken
         yet. Raises OSError."""
         pattern = f"files/{erased.incarnation}.*"
-        for path in await threads.run(lambda: [*self._directory.glob(pattern)]):
+        for path in await threads.run(lookup.matching, self._directory, pattern):
             await threads.run(partial(path.unlink, missing_ok=True))
         return ""
 

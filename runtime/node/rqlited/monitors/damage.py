@@ -21,7 +21,7 @@ from typing import Final
 
 import trio
 
-from runtime.common.machine import threads, timeouts
+from runtime.common.machine import lookup, threads, timeouts
 from runtime.common.machine.directories import ReplicaFiles, WalState
 from runtime.common.pages import outer
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost
@@ -92,7 +92,7 @@ class DamageMonitor:
         """Verify the run's snapshot if it is marked as suspect. If it is damaged, kill rqlited, so
         that it cannot send the snapshot to another member. The next start replaces the snapshot."""
         try:
-            if run.files.suspect.exists():
+            if lookup.exists(run.files.suspect):
                 self._snapshot_worklist.keep(run)
                 async with run.snapshot_lock:
                     # Skip a run that has been killed, because the reason may be a failed sync of

@@ -11,7 +11,7 @@ from typing import Final
 
 import structlog
 
-from runtime.common.machine import timeouts
+from runtime.common.machine import lookup, timeouts
 from runtime.common.machine.directories import ReplicaFiles
 from runtime.node.rqlited.monitors.pacing import visit
 from runtime.node.rqlited.running import Run
@@ -63,7 +63,11 @@ class DeletedFilesMonitor:
 
 
 def _missing(files: ReplicaFiles) -> bool:
-    return not (files.marker.exists() and files.raft_log.exists() and files.database.exists())
+    return not (
+        lookup.exists(files.marker)
+        and lookup.exists(files.raft_log)
+        and lookup.exists(files.database)
+    )
 
 
 def _rank(run: Run) -> int:

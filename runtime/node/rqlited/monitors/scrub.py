@@ -29,7 +29,7 @@ import trio
 
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
-from runtime.common.machine import clock, threads, timeouts
+from runtime.common.machine import clock, lookup, threads, timeouts
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.pages import outer
 from runtime.common.pages.snapshot_files import is_unfinished, newest_snapshot
@@ -110,7 +110,9 @@ class ScrubMonitor:
         record = None
         try:
             # Only a start can deal with a snapshot that may be torn.
-            if (record := self._hibernating(files)) is not None and not files.unsynced.exists():
+            if (record := self._hibernating(files)) is not None and not lookup.exists(
+                files.unsynced
+            ):
                 await self._supervisor.verify_stopped(files)
                 await trio.sleep(STEP_PAUSE_S)
         except (outer.Damaged, verification.Diverged, OSError) as error:
@@ -163,11 +165,11 @@ def _inspect(files: ReplicaFiles) -> tuple[bool, float | None]:
     """Return whether the replica has a ``witness.json``, and the Unix time of its last scrub step,
     or of its creation if there was none. The time is None unless a scrub is due or unfinished.
     Raises OSError."""
-    last = (files.scrubbed if files.scrubbed.exists() else files.marker).stat().st_mtime
+    last = (files.scrubbed if lookup.exists(files.scrubbed) else files.marker).stat().st_mtime
     # The kernel dates files by the wall clock. If that was once years ahead, the scrub must not
     # wait for those years.
     is_due = abs(clock.wall() - last) >= PERIOD_S or _next_page(files) > 1
-    return files.verified.exists(), last if is_due else None
+    return lookup.exists(files.verified), last if is_due else None
 
 
 def _verify(files: ReplicaFiles, first: int) -> int | None:
