@@ -51,5 +51,5 @@ def _regexp(pattern: Any, value: Any) -> bool | None:
         raise apsw.SQLError("REGEXP has no classes such as [:alpha:]")
     try:
         return re.search(pattern, value) is not None
-    except (re.error, RecursionError) as error:
+    except (re.error, OverflowError, RecursionError) as error:
         raise apsw.SQLError(f"REGEXP: {error}") from None

@@ -212,6 +212,14 @@ def test_file_in_utf_16_is_imported(tmp_path: Path) -> None:
     assert found == [(7, "grüße 🦊".encode())]
 
 
+def test_sandbox_compares_the_generated_columns_of_a_file_in_utf_16(tmp_path: Path) -> None:
+    """A confined process cannot import a codec."""
+    table = "CREATE TABLE t (a, b AS (a || 'x') STORED); INSERT INTO t VALUES ('a')"
+    made(tmp_path, f"PRAGMA encoding = 'UTF-16be'; {table}")
+    findings = asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True, admin=True))
+    assert findings.warnings == []
+
+
 def test_deleted_data_in_an_uploaded_file_is_not_imported(tmp_path: Path) -> None:
     """The import rebuilds the database and keeps no page of the upload, whose free space may still
     contain deleted rows."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import fnmatch
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -26,14 +27,21 @@ def is_dir(path: Path) -> bool:
 
 def matching(directory: Path, pattern: str) -> list[Path]:
     """Return the paths below ``directory`` that match a pattern such as ``*/meta.json``. The
-    pattern must not contain ``**``."""
+    pattern must not contain ``**``. Subdirectories that this user may not read, such as
+    ``lost+found``, are skipped."""
     part, _, rest = pattern.partition("/")
     if "*" in part or "[" in part:
         names = [entry.name for entry in _entries(directory)]
         found = [directory / name for name in fnmatch.filter(names, part)]
     else:
         found = [directory / part] if exists(directory / part) else []
-    return [path for parent in found for path in matching(parent, rest)] if rest else found
+    if not rest:
+        return found
+    deeper: list[Path] = []
+    for parent in found:
+        with suppress(PermissionError):
+            deeper += matching(parent, rest)
+    return deeper
 
 
 def below(directory: Path) -> list[Path]:

@@ -10,6 +10,7 @@ Statements are compiled but not run, so an error that depends on a new row's val
 
 from __future__ import annotations
 
+import codecs
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +24,9 @@ from runtime.common.sql.lexer import quoted
 from runtime.sandbox.files.import_check import Definition, Kinds, module_of
 from runtime.sandbox.files.sqlite_file import STORED, Database, connected, generated_columns
 from runtime.sandbox.functions import FORBIDDEN_FUNCTIONS, QUERYABLE_MODULES
+
+_CODECS: Final = {name: codecs.lookup(name) for name in ("UTF-8", "UTF-16le", "UTF-16be")}
+"""The codec for each result of ``PRAGMA encoding``. A confined process could not import them."""
 
 _FULL_TEXT: Final = ("fts3", "fts4", "fts5")
 _READ_ONLY: Final = ("fts4aux", "fts5vocab")
@@ -203,7 +207,7 @@ def _literals(database: Database, table: str, column: str) -> Iterator[str]:
     # The literals are read as bytes, because a text need not be Unicode.
     select = f"SELECT CAST(quote({quoted(column)}) AS BLOB) FROM {quoted(table)} NOT INDEXED"
     for (value,) in database.execute(f"{select} {order}"):
-        yield value.decode(encoding, errors="replace")
+        yield _CODECS[encoding].decode(value, "replace")[0]
 
 
 def _orphans(database: Database, table: str) -> list[str]:

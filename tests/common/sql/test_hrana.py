@@ -240,6 +240,7 @@ def test_regexp_works_in_queries_and_checks_but_not_in_indexes_or_generated_colu
     stream.run("CREATE TABLE t (a, regexp)")
     for sql in (
         "SELECT 'a' REGEXP '('",
+        "SELECT 'a' REGEXP 'a{99999999999999999999}'",
         "SELECT 'a' REGEXP '[[:alpha:]]'",
         "CREATE INDEX i ON t (a) WHERE a REGEXP 'a'",
         "ALTER TABLE t ADD b AS (a REGEXP 'a')",
