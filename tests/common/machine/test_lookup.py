@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -59,3 +60,30 @@ def test_only_a_subdirectory_of_another_user_is_skipped(tree: Path) -> None:
                 found = None
         has_note = disk.struck.endswith(("a/note", ".hidden/note"))
         assert found == (None if disk.struck == f"scandir {tree}" else 1 if has_note else 2)
+
+
+@pytest.mark.parametrize(
+    "search",
+    [
+        lambda root: lookup.matching(root, "*/*"),
+        lambda root: [path for path in lookup.below(root) if path.name == "file"],
+    ],
+    ids=["matching", "below"],
+)
+def test_file_search_continues_when_a_directory_is_deleted_meanwhile(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, search: Callable[[Path], list[Path]]
+) -> None:
+    deleted, kept = tmp_path / "deleted", tmp_path / ".hidden" / "file"
+    for directory in (deleted, kept.parent):
+        directory.mkdir()
+    kept.touch()
+    scandir = os.scandir
+
+    def too_late(path: str) -> Iterator[os.DirEntry[str]]:
+        if Path(path) == deleted and deleted.exists():
+            deleted.rmdir()
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", too_late)
+    assert search(tmp_path) == [kept]
+    assert not deleted.exists()
