@@ -15,7 +15,7 @@ from typing import Final, NoReturn
 
 from protocol import recording
 from protocol.node import Node
-from runtime.common.machine import memory_files
+from runtime.common.machine import descriptors, memory_files
 
 _NICE: Final = 5
 
@@ -60,8 +60,7 @@ def _encode(engine: Node, descriptor: int) -> NoReturn:
         gc.disable()
         signal.set_wakeup_fd(-1)
         # If the node is killed, this child must not keep its ports or the lock of its directory.
-        os.closerange(0, descriptor)
-        os.closerange(descriptor + 1, os.sysconf("SC_OPEN_MAX"))
+        descriptors.close_all(kept={descriptor})
         os.nice(_NICE)
         with os.fdopen(descriptor, "wb") as file:
             file.write(recording.packed(recording.checkpoint(engine)))

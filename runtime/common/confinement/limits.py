@@ -34,6 +34,7 @@ from runtime.common.confinement import landlock, seccomp
 from runtime.common.confinement.framing import READY, send
 from runtime.common.confinement.seccomp import Only
 from runtime.common.confinement.sql_limits import Limits
+from runtime.common.machine import descriptors
 
 _STANDARD_FILES: Final = 3
 _OPEN_FILES: Final = 128
@@ -107,7 +108,7 @@ def enter(allowance: Allowance) -> socket.socket:
 def confine(allowance: Allowance) -> None:
     """Confine this process for ever. Call it when everything is imported, and before any input is
     read. Only the three standard files stay open. Raises OSError."""
-    os.closerange(_STANDARD_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+    descriptors.close_all(kept=range(_STANDARD_FILES))
     with suppress(OSError):  # If the machine runs out of memory, the kernel kills this first.
         Path("/proc/self/oom_score_adj").write_bytes(b"1000")
     _limit_resources(allowance)

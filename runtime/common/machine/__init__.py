@@ -6,7 +6,8 @@
   ``file_stat`` (whether it has changed), ``inotify`` (what other processes do to one),
   ``memory_files`` (files that never reach a disk).
 - Processes: ``processes`` (identify, measure, kill); ``loading`` (the imports of a new process);
-  ``heap`` (malloc); ``system`` (whether this operating system can run a node).
+  ``descriptors`` (the files that it inherits); ``heap`` (malloc); ``system`` (whether this
+  operating system can run a node).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``sockets``,
   ``clock``, ``timeouts`` (which do not count the node's own slowness).
 - What a simulation replaces beside the clock: ``threads``, ``randomness``."""
