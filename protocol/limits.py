@@ -85,6 +85,9 @@ REPAIR_SCAN: Final = 200
 many of its own missing replicas a node reports to the other members in one search."""
 SLEEPER_REPAIRS: Final = 8
 """How many hibernating databases one node repairs or moves concurrently."""
+RESERVED_FOR_REPAIRS: Final = 3
+"""Moves leave so many of those places unused. After a backlog they therefore resume later than
+repairs, which are more urgent (``RAMP_INTERVAL``)."""
 REBALANCE_GAP: Final = 2
 """Replicas are moved between two nodes only if their replica counts differ by more than this."""
 REBALANCE_PERCENT: Final = 10
@@ -503,6 +506,15 @@ concurrent starts for a while. That time is the excess lag multiplied by this fa
 LAG_INTERVAL: Final = 100 * MILLISECOND
 """While queries arrive, the engine sets a timer of this length only to measure how late it
 expires."""
+BACKLOG_WAIT: Final = 250 * MILLISECOND
+"""A worker reports a *backlog* to its node once a request has waited this long for CPU time, and
+again at this interval."""
+BACKLOG_HOLD: Final = 1 * SECOND
+"""A node has a backlog for this long after a worker's last report of one."""
+RAMP_INTERVAL: Final = 1500 * MILLISECOND
+"""After a node has reported a backlog to the coordinator of a reconfiguration, the coordinator
+begins no repair or move of a hibernating database for this long. It then has one more place for
+them after each such interval, up to ``SLEEPER_REPAIRS``."""
 LAG_OF: Final = 16
 """The engine's lag is a moving average of the delays of about this many timers."""
 LAG_COUNTED: Final = 120 * MILLISECOND
@@ -584,6 +596,7 @@ assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert BURST < STANDING_WAIT, "or a standing queue would be taken for a new burst"
 assert MOST_STRETCH * CURRENT_TIMEOUT < CURRENT_LONGEST
 assert LAG_COUNTED // LAG_OF < LAG_STEP
+assert BACKLOG_WAIT < BACKLOG_HOLD < RAMP_INTERVAL, "or a backlog that has ended would pause twice"
 assert STOP_FORCES + 2 * HANDOVER_WINDOW + HANDOVER_RETRY < STOP_DEADLINE
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)

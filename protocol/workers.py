@@ -127,6 +127,14 @@ class LeaderSuspected:
 
 
 @frozen
+class Backlog:
+    """A worker has kept a client's request waiting, because it is short of CPU time. It repeats
+    this every ``limits.BACKLOG_WAIT`` for as long as that is so."""
+
+    now: int
+
+
+@frozen
 class ReadSealed:
     """A worker requests permission to read a hibernating database from its sealed file. The
     response is always a :class:`protocol.effects.SealedCopy`, and the database is not woken."""

@@ -2,7 +2,10 @@
 
 The engine's *lag* is how late it handles its own deadlines, on average. By the rules of
 :mod:`protocol.congestion`, a node that lags waits longer before it suspects a failure, and begins
-fewer wakes and creations at a time (``specs/design/overload.md``)."""
+fewer wakes and creations at a time (``specs/design/overload.md``).
+
+A node has a *backlog* while one of its workers keeps clients' requests waiting for CPU time. Work
+in the background then yields (``specs/design/overload.md#background-work-yields``)."""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from protocol import congestion, limits
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.messages import Shortage
+from protocol.workers import Backlog
 
 CROWDED: Final = "other databases are starting on this node: retry later"
 
@@ -40,8 +44,16 @@ def keep_measuring(turn: Turn) -> None:
 
 
 def on_timer(_turn: Turn, _key: str) -> None:
-    """Do nothing. The timer only measures the lag, and :func:`note_lateness` has already done
-    that."""
+    """Do nothing. The timer ``lag`` only measures the lag, which :func:`note_lateness` has already
+    done, and the timer ``backlog`` matters only while it is set."""
+
+
+def on_backlog(turn: Turn, _report: Backlog) -> None:
+    turn.after("backlog", "", limits.BACKLOG_HOLD)
+
+
+def has_backlog(state: NodeState) -> bool:
+    return state.timers.is_set("backlog", "")
 
 
 def lags(state: NodeState) -> bool:

@@ -4,6 +4,7 @@ Each change is one reconfiguration (:mod:`protocol.reconfigure`): the next gener
 contents and other members, and no rqlited starts. :mod:`protocol.planner` chooses those members.
 The coordinator queues the databases that need a change, those with the fewest live members first,
 and runs a few reconfigurations at a time. After a failure it tries another node, or backs off.
+It runs fewer after a node that takes part has reported a backlog of its clients' requests.
 
 The coordinator cannot see that a live member has lost its replica, so that member reports it.
 
@@ -120,8 +121,7 @@ def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 def advance(turn: Turn, _key: str = "") -> None:
     """Note which reconfigurations have ended, and begin the next repairs, and then moves. Clients
-    have priority, but a busy node still changes one database at a time, because it may stay
-    busy."""
+    have priority, but the changes never stop, because a node may stay busy."""
     state = turn.state
     for incarnation, work in sorted(state.repairs.items()):
         if state.reconfigurations.get(incarnation) is not work:
@@ -131,11 +131,16 @@ def advance(turn: Turn, _key: str = "") -> None:
         return
     limit = limits.SLEEPER_REPAIRS if admission.has_slack(turn) else 1
     while state.repair_queue and len(state.repairs) < limit:
+        # The window does not apply to an awake database, whose own clients wait for its repair.
+        if len(state.repairs) >= state.repair_window and state.repair_queue[-1] not in state.awake:
+            break
         replica = state.replicas.get(state.repair_queue.pop())
         if replica is not None and due(turn, replica) and (members := _goal(turn, replica)):
             begin(turn, replica, members, "repair begun")
-    # Unlike a repair, a move also yields to reads, which start no rqlited and show only in the lag.
+    # Unlike a repair, a move also yields to the reads of awake databases, which wait in no queue,
+    # and show only in the lag.
     limit = 1 if overload.lags(state) else limit
+    limit = min(limit, state.repair_window - limits.RESERVED_FOR_REPAIRS)
     while state.move_queue and len(state.repairs) < limit:
         incarnation, target = state.move_queue.pop()
         replica = state.replicas.get(incarnation)
@@ -143,6 +148,27 @@ def advance(turn: Turn, _key: str = "") -> None:
             members = tuple(target if peer == turn.me else peer for peer in replica.record.peers)
             begin(turn, replica, members, "move begun")
             overload.keep_measuring(turn)
+
+
+def on_backlog(turn: Turn, peer: Peer) -> None:
+    """Close the window of repairs and moves, because the clients of ``peer``, which takes part in a
+    reconfiguration of this node, are waiting for CPU time."""
+    state = turn.state
+    if state.repair_window == limits.SLEEPER_REPAIRS:
+        turn.decide("repairs and moves slowed", None, "a node's clients are waiting", peer=peer)
+    # Further reports do not prolong the pause. They could otherwise stop the repairs for ever.
+    if state.repair_window:
+        state.repair_window = 0
+        turn.after("ramp", "", limits.RAMP_INTERVAL)
+
+
+def on_ramp_timer(turn: Turn, _key: str) -> None:
+    """Open the window of repairs and moves by one. If it opened at once, the next burst of them
+    would keep the clients waiting for seconds before a backlog was reported."""
+    turn.state.repair_window += 1
+    if turn.state.repair_window < limits.SLEEPER_REPAIRS:
+        turn.after("ramp", "", limits.RAMP_INTERVAL)
+    advance(turn)
 
 
 def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -> None:

@@ -357,6 +357,9 @@ class NodeState:
     repairs: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
     """The reconfigurations that this node has begun in order to change a database's members without
     a wake (P69), by incarnation."""
+    repair_window: int = limits.SLEEPER_REPAIRS
+    """How many hibernating databases this node may repair, move or restore at a time. A backlog
+    closes this window, and it then opens step by step."""
     repair_queue: list[str] = Factory(list[str])
     """The incarnations of the databases whose members this node is going to change by a
     reconfiguration, which are mostly hibernating ones. The last in the list is repaired next."""

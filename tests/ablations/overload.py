@@ -9,6 +9,7 @@ from protocol.config import Config
 from protocol.hibernate import current
 from protocol.local import overload
 from protocol.membership import startup
+from protocol.reconfigure import sleepers
 from protocol.replica import admission, election
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -150,5 +151,13 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "a database hibernates after one timeout, whatever its wake costs",
         replaced(admission, "grace_period", no_grace_period),
         "huge_database_stays_awake",
+    ),
+    Ablation(
+        "backlog",
+        "a new node gets replicas at full speed while its clients wait",
+        replaced(sleepers, "on_backlog", nothing),
+        UnitTest(
+            "balance/test_balance_rules", "test_backlog_of_the_new_node_pauses_the_moves_to_it"
+        ),
     ),
 )

@@ -15,6 +15,9 @@ The *lag* measures how short of CPU time the worker and its node are
   the node time to pause the leader before the next one resumes, and leaves time for the reads that
   need no slot.
 
+The node's own work in the background causes lag too. So a request that waits for long is reported
+to the node as a *backlog*, to which that work yields.
+
 See ``specs/design/overload.md#work-in-progress-is-bounded``.
 """
 
@@ -23,12 +26,14 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter
+from collections.abc import Callable
 from typing import Final
 
 from attrs import define, frozen
 
 from protocol import congestion
-from protocol.limits import MILLISECOND, SECOND, STANDING_WAIT
+from protocol.limits import BACKLOG_WAIT, MILLISECOND, SECOND, STANDING_WAIT
+from protocol.workers import Backlog
 from runtime.common.channel.lag import ROUND_TRIPS, Lag
 from runtime.common.machine import cores
 from runtime.common.requests.calls import Call
@@ -53,6 +58,7 @@ slot expires while its request is still running."""
 STANDING_WAIT_S: Final = STANDING_WAIT / SECOND
 """The most seconds that a request waits for a slot if it finds a *standing queue*: one that has
 stayed long for so long that it shows an overload, and not just a burst."""
+BACKLOG_WAIT_S: Final = BACKLOG_WAIT / SECOND
 
 
 @define(eq=False)
@@ -85,10 +91,19 @@ class _Waiter:
 class Limiter:
     """Hands out the slots for one kind of work, such as writes, in one gateway worker. With
     ``yields``, there are fewer slots while the node lags, which leaves the CPU time to awake
-    databases and to wakes."""
+    databases and to wakes. ``send`` queues a frame for the node."""
 
-    def __init__(self, lag: Lag, slots_per_core: int, *, yields: bool = False) -> None:
+    def __init__(
+        self,
+        lag: Lag,
+        send: Callable[[Backlog], None],
+        slots_per_core: int,
+        *,
+        yields: bool = False,
+    ) -> None:
         self._lag = lag
+        self._send = send
+        self._reported_at = -math.inf
         self._clock = lag.clock
         self._most = slots_per_core * cores.usable()
         self._yields = yields
@@ -178,4 +193,10 @@ class Limiter:
         self._waiters = [waiter for waiter in self._waiters if not waiter.slot.done()]
         self._polls = bool(self._waiters)
         if self._polls:
+            self._report_backlog(now)
             asyncio.get_running_loop().call_later(POLL_S, self._poll)
+
+    def _report_backlog(self, now: float) -> None:
+        if now >= max(self._waiters[0].since, self._reported_at) + BACKLOG_WAIT_S:
+            self._reported_at = now
+            self._send(Backlog(0))

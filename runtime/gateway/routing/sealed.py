@@ -31,7 +31,7 @@ from typing import Any, BinaryIO, Final
 from attrs import define, field
 
 from protocol import limits
-from protocol.workers import ReadSealed, SealedAck, SealedReadServed
+from protocol.workers import Backlog, ReadSealed, SealedAck, SealedReadServed
 from runtime.common.channel.frames import SealedReplica
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.machine.file_stat import is_sealed
@@ -105,7 +105,7 @@ class SealedReader:
     routes: Routes
     """The cache of routes. If this node has no replica of a database, the gateways of its members
     are stored here, so that the read is forwarded."""
-    send: Callable[[ReadSealed | SealedReadServed | SealedAck], None]
+    send: Callable[[ReadSealed | SealedReadServed | SealedAck | Backlog], None]
     """Queues a frame for the node."""
     _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
     """For each incarnation whose sealed replica was closed while reads were running, the node's
@@ -118,7 +118,7 @@ class SealedReader:
     _limiter: Limiter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._limiter = Limiter(self.gates.lag, SEALED_READS_PER_CORE, yields=True)
+        self._limiter = Limiter(self.gates.lag, self.send, SEALED_READS_PER_CORE, yields=True)
 
     # Messages from the node.
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from itertools import pairwise
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from protocol.limits import BURST, SECOND
-from protocol.workers import LeaseGranted, ReadSealed
+from protocol.workers import Backlog, LeaseGranted, ReadSealed
 from runtime.common.channel.frames import Gate, RqlitedInUse
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.machine import clock, cores
@@ -22,7 +23,9 @@ from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.limiter import (
+    BACKLOG_WAIT_S,
     HALVING_LAG,
+    POLL_S,
     SEALED_READS_PER_CORE,
     STANDING_WAIT_S,
     WRITES_PER_CORE,
@@ -44,8 +47,13 @@ class Worker:
     def __init__(self, round_trip_s: float, *, yields: bool = False) -> None:
         self.node = SlowNode(round_trip_s)
         with patch.object(cores, "usable", lambda: 1):
-            self.limiter = Limiter(self.node.lag, SLOTS, yields=yields)
+            self.limiter = Limiter(self.node.lag, self._report, SLOTS, yields=yields)
         self.tasks: list[asyncio.Task[float | str]] = []
+        self.backlogs: list[float] = []
+        """The times at which the limiter has reported a backlog."""
+
+    def _report(self, _frame: Backlog) -> None:
+        self.backlogs.append(self.node.now)
 
     def request(
         self, name: str, at: float = 0, takes: float = 0.1, app: str = "shop"
@@ -155,6 +163,27 @@ def test_cancelled_request_does_not_block_the_queue() -> None:
     assert last.result() < 0.3
 
 
+def test_backlog_is_reported_for_as_long_as_requests_wait_long() -> None:
+    worker = Worker(LAGGING_S)
+    *_, last = (worker.request(f"d{number}") for number in range(10 * SLOTS))
+    worker.run()
+
+    times = [0, *worker.backlogs]
+    gaps = [later - earlier for earlier, later in pairwise(times)]
+    assert BACKLOG_WAIT_S <= min(gaps) <= max(gaps) <= BACKLOG_WAIT_S + POLL_S
+    assert 0 <= last.result() - times[-1] <= BACKLOG_WAIT_S + POLL_S
+
+
+def test_queue_of_short_waits_is_no_backlog() -> None:
+    """The queue is never empty for long, but no request waits for ``BACKLOG_WAIT_S``."""
+    worker = Worker(PROMPT_S)
+    requests = [worker.request(f"d{number}", at=number // 10 / 10) for number in range(100)]
+    worker.run()
+
+    assert max(request.result() for request in requests) > 2 * POLL_S
+    assert not worker.backlogs
+
+
 def test_read_waits_longer_for_the_lease_of_a_node_that_lags() -> None:
     async def story(node: SlowNode, *, is_granted: bool) -> None:
         leases = Leases(lambda _frame: None, node.time, node.lag)
@@ -201,6 +230,8 @@ def test_only_default_reads_of_awake_databases_need_no_slot(
             requests.append(asyncio.create_task(parts.gateway._sql.executor.serve(call, request)))
         await asyncio.sleep(0.01)
         assert sum(isinstance(frame, ReadSealed | RqlitedInUse) for frame in frames) == begun
+        await asyncio.sleep(2 * BACKLOG_WAIT_S)
+        assert (Backlog(0) in frames) == (begun < len(requests))
         parts.router.leave()
 
     node = SlowNode(0)

@@ -142,6 +142,7 @@ def test_channel_carries_only_the_inputs_that_a_worker_may_give() -> None:
         "Used",
         "LeaderSuspected",
         "LeaseWanted",
+        "Backlog",
     }
 
 

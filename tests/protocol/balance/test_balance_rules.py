@@ -28,6 +28,7 @@ LONG_ENOUGH = 3 * REBALANCE_AFTER
 """Within this time a node begins whatever it is going to begin."""
 INCARNATIONS = ["s2-0-00", "s2-1-00", "s2-2-00"]
 FIRST = INCARNATIONS[0]
+MOVES = limits.SLEEPER_REPAIRS - limits.RESERVED_FOR_REPAIRS
 
 
 def database(number: int, **fields: Any) -> Record:
@@ -163,7 +164,7 @@ def first_moves(node: ScriptedNode) -> list[str]:
     return next(filter(None, polls))
 
 
-@pytest.mark.parametrize(("count", "at_once"), [(24, 3), (200, limits.SLEEPER_REPAIRS)])
+@pytest.mark.parametrize(("count", "at_once"), [(24, 3), (200, MOVES)])
 def test_every_full_node_moves_its_share_of_a_large_gap_and_none_moves_the_same_database(
     count: int, at_once: int
 ) -> None:
@@ -193,6 +194,21 @@ def test_node_that_lags_moves_one_replica_at_a_time() -> None:
     node.state.lag_at = node.now
 
     assert [len(moves(end_move(node, key))) for key in begun] == [0] * (len(begun) - 1) + [1]
+
+
+def test_backlog_of_the_new_node_pauses_the_moves_to_it() -> None:
+    """The nodes that give up the replicas may have CPU time to spare, and see no lag."""
+    node = member_of(databases(200))
+    begun = first_moves(node)
+    token = node.state.repairs[begun[0]].token
+    response = ms.PrefetchResponse(begun[0], token, offer("p4"), False, False, has_backlog=True)
+    node.receive(response, sender="p4")
+
+    effects = sum((end_move(node, key) for key in begun), Output())
+
+    pause = (limits.RESERVED_FOR_REPAIRS + 1) * limits.RAMP_INTERVAL
+    assert not moves(effects + node.advance(pause - 1))
+    assert len(moves(node.advance(1))) == 1
 
 
 def test_no_queued_move_begins_after_the_target_has_rejected_one() -> None:

@@ -104,6 +104,19 @@ def test_repeated_request_reports_progress_and_starts_no_second_task(request_: R
     assert not effects.all_actions
 
 
+@pytest.mark.parametrize(
+    ("elapsed", "has_backlog"), [(limits.BACKLOG_HOLD - 1, True), (limits.BACKLOG_HOLD, False)]
+)
+def test_member_reports_a_recent_backlog_to_the_coordinator(
+    elapsed: int, has_backlog: bool
+) -> None:
+    node = hibernating_member("p2")
+    node.receive(PREFETCH, sender="p1")
+    node.step(ip.Backlog)
+    node.advance(elapsed)
+    assert fetch_ends(node).sent_one(ms.PrefetchResponse).has_backlog == has_backlog
+
+
 @pytest.mark.parametrize("request_", [PREFETCH, FENCE, ACCEPT])
 def test_P4_coordinator_of_a_past_generation_only_gets_the_new_record(request_: Request) -> None:
     effects = member_of_generation_2().receive(request_, sender="p3")

@@ -114,6 +114,70 @@ def test_P69_only_a_few_repairs_run_at_once_and_the_next_follows_an_end() -> Non
     assert len({*repaired(effects)} - {*begun}) == 1
 
 
+def backlog_is_reported(node: ScriptedNode, peer: str = "p2") -> Output:
+    response = ms.PrefetchResponse(DATABASE, "", offer(peer), True, awake=False, has_backlog=True)
+    return node.receive(response, sender=peer)
+
+
+def repairs_end(node: ScriptedNode) -> Output:
+    """End all repairs that are under way."""
+    effects = Output()
+    for work in [*node.state.repairs.values()]:
+        members = offer("p1"), offer("p2"), offer("p4")
+        published = successor(*members, creation=work.record.creation)
+        effects += node.receive(ms.RecordUpdate(published), sender="p2")
+    return effects + node.advance(0)
+
+
+def coordinator_of_many_repairs() -> ScriptedNode:
+    node = member_of_several("p1", record(), *map(other_database, range(2, 100)))
+    machine_is_retired(node, "p3")
+    return node
+
+
+def test_backlog_pauses_the_repairs_which_then_resume_step_by_step() -> None:
+    node = coordinator_of_many_repairs()
+    backlog_is_reported(node)
+
+    at_once: list[int] = []
+    for _ in range(limits.SLEEPER_REPAIRS + 2):
+        node.advance(limits.RAMP_INTERVAL - 1)
+        repairs_end(node)
+        at_once.append(len(node.state.repairs))
+        node.advance(1)
+
+    assert at_once == [*range(limits.SLEEPER_REPAIRS + 1), limits.SLEEPER_REPAIRS]
+
+
+def test_repairs_go_on_under_a_backlog_that_never_ends() -> None:
+    node = coordinator_of_many_repairs()
+    begun: list[str] = []
+
+    for _ in range(10 * 3):
+        backlog_is_reported(node)
+        effects = repairs_end(node) + node.advance(limits.RAMP_INTERVAL // 10)
+        begun += repaired(effects)
+
+    assert len(begun) == 3
+
+
+def test_backlog_of_the_coordinator_itself_pauses_its_repairs() -> None:
+    node = coordinator_of_many_repairs()
+    node.step(ip.Backlog)
+    request, task = next(iter(node.state.tasks.items()))
+    node.step(ip.Fetched, request, task.incarnation)
+
+    assert not repaired(repairs_end(node))
+
+
+def test_backlog_does_not_delay_the_repair_of_an_awake_database() -> None:
+    asleep = other_database(2, members=("p1", "p2", "p3"))
+    node = member_of_several("p1", asleep, record(phase="active", members=("p1", "p3", "p4")))
+    backlog_is_reported(node)
+    effects = node.receive_heartbeat("p3", host="new") + node.advance(0)
+    assert repaired(effects) == [DATABASE]
+
+
 def test_P69_node_that_cannot_take_the_copy_is_replaced_by_another_at_once() -> None:
     node, chosen = coordinator_that_replaces_p3()
     nodes_prefetch(node, "p1", "p2")

@@ -64,6 +64,15 @@ def test_read_is_retried_if_the_other_members_are_ahead() -> None:
     assert members_respond(node, worker_reads(node), asleep=False).action(fx.SealedCopy) == RETRY
 
 
+def test_first_read_since_a_boot_is_retried_between_the_promise_and_the_fence() -> None:
+    node = hibernating_member("p2", SEALED)
+    node.receive(ms.PrefetchRequest(SEALED, "prefetch", None, MEMBERS), sender="p1")
+    request = ms.PromiseRequest(DATABASE, NEXT_EPOCH, "reconfigure", SEALED.stamp)
+    assert node.receive(request, sender="p1").sent_one(ms.PromiseResponse).granted
+
+    assert members_respond(node, worker_reads(node), asleep=False).action(fx.SealedCopy) == RETRY
+
+
 def test_read_is_retried_if_one_member_is_ahead_and_the_other_is_down() -> None:
     node = hibernating_member("p2", SEALED)
     node.peer_goes_down("p3")

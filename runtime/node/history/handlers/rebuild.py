@@ -51,7 +51,6 @@ _AWAITED_POLL_S: Final = 0.05
 _QUEUE_POLL_S: Final = 0.01
 _LAGGING_PAUSE_S: Final = 2.0
 _RETRY_S: Final = 1.0
-_RECOVERIES: Final = 8
 _SHOWN: Final = 10
 _SUCCESSORS_S: Final = 300.0
 
@@ -247,10 +246,11 @@ class Placement(Service):
 
     async def _until_room(self) -> None:
         """Wait until another database of the queue may be placed. Those for which the clients of
-        any node wait count against the limit, and a node that lags places hardly any others."""
+        any node wait count against the window of repairs, and a node that lags places hardly any
+        others."""
         state = self._node.state
         await trio.sleep(_LAGGING_PAUSE_S if overload.lags(state) else 0)
-        while len(self._placing | state.reconfigurations.keys()) >= _RECOVERIES:  # noqa: ASYNC110
+        while len(self._placing | state.reconfigurations.keys()) >= state.repair_window:  # noqa: ASYNC110
             await trio.sleep(_QUEUE_POLL_S)
 
     async def _place_awaited(self, nursery: trio.Nursery) -> None:
