@@ -22,7 +22,7 @@ import trio
 from attrs import evolve, frozen
 
 from protocol.cluster import health, quotas
-from protocol.effects import Effects
+from protocol.effects import Effects, RemoveReplica
 from protocol.inputs import (
     Boot,
     Input,
@@ -494,6 +494,10 @@ async def assemble(
         history_secret=prerequisites.history_secret,
     )
 
+    def give_up(removal: RemoveReplica) -> None:
+        monitors.sizes.changed(removal.incarnation)
+        history.dropped.take(removal)
+
     executor = Executor(
         feed=feed,
         processes=processes,
@@ -507,7 +511,7 @@ async def assemble(
         prebuilds=history.prebuilds,
         sealed_files=sealed_files,
         origin_files=origin_files,
-        give_up=history.dropped.take,
+        give_up=give_up,
         bucket=history.bucket,
         operator=node.answered,
         decided=usage.decided,

@@ -125,9 +125,25 @@ async def test_all_databases_of_an_application_count_together(tmp_path: Path) ->
         await it.check()
         assert reports == [Full({}, {"app": KEYED})], "one sleeps, and one is empty"
         del here[INCARNATION]
+        it.changed(INCARNATION)
         await it.check()
         assert (reports[1:], [*it.sizes]) == ([Full()], [OTHER]), "it was dropped"
         assert it.total == it.sizes[OTHER]
+
+
+async def test_replica_that_arrives_while_another_leaves_is_counted(tmp_path: Path) -> None:
+    """The number of replicas does not change."""
+    async with world(tmp_path) as w:
+        here = replicas(INCARNATION)
+        sizes = monitor(w, here, [], app=MIB)
+        await sizes.check()
+
+        del here[INCARNATION]
+        sizes.changed(INCARNATION)
+        here |= replicas(OTHER, app="another")
+        await sizes.check()
+
+        assert (sizes.room("app"), sizes.room("another")) == (MIB, MIB - MIN_BYTES)
 
 
 async def test_raft_log_of_a_small_database_stays_small(

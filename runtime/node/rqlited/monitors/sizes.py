@@ -107,7 +107,7 @@ class SizeMonitor:
 
     def changed(self, incarnation: str) -> None:
         """Measure this database again at the next check, because its contents have changed while it
-        was not running."""
+        was not running, or its replica was removed."""
         self._stale.add(incarnation)
 
     def limit_changed(self, incarnation: str) -> None:
@@ -143,11 +143,12 @@ class SizeMonitor:
                 self._worklist.keep(run)
 
     async def _measure_sleeping(self) -> None:
+        for key in self._stale:
+            if key not in self._replicas:
+                self._forget(key)
         changed = [key for key in self._stale if not self._is_running(key)]
         self._stale.clear()
-        if len(self.sizes) != len(self._replicas):
-            for key in self.sizes.keys() - self._replicas.keys():
-                self._forget(key)
+        if len(self.sizes) < len(self._replicas):
             # New replicas come last, so the search usually ends at once.
             new = (key for key in reversed(self._replicas) if key not in self.sizes)
             missing = islice(new, len(self._replicas) - len(self.sizes))
