@@ -185,7 +185,14 @@ export function modal(label, kind, content) {
     const close = (value) => ((result = value), dialog.close());
     const leave = () => dialog.close();
     dialog.setAttribute("aria-label", label);
-    dialog.onmousedown = (event) => !kind.startsWith("form") && event.target === dialog && leave();
+    if (!kind.startsWith("form")) {
+      // A click beside a form must not discard what was typed. Any other dialog closes.
+      dialog.addEventListener("mousedown", (event) => {
+        if (event.target === dialog) {
+          leave();
+        }
+      });
+    }
     dialog.onclose = () => (removeEventListener("hashchange", leave), render(null, dialog), dialog.remove(), resolve(result));
     addEventListener("hashchange", leave);
     render(content(close), dialog);

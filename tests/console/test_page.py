@@ -470,6 +470,23 @@ def test_rows_are_added_edited_and_deleted_in_the_grid_unless_they_have_changed(
         expect(page.locator(".grid td")).to_have_class(["text", "text"])
 
 
+def test_typing_goes_into_the_field_that_was_clicked(browser: Browser, site: Site) -> None:
+    site.execute(
+        "clicked", "CREATE TABLE a (id TEXT PRIMARY KEY, note); INSERT INTO a VALUES ('k', 'old')"
+    )
+    with console(browser, site.url, site.key("write")) as page:
+        visit(page, f"/db/{APP}/clicked/tables")
+        page.locator(".grid td", has_text="old").dblclick()
+        press(page, "Edit")
+        page.get_by_label("note", exact=True).click()
+        page.keyboard.press("Control+a")
+        page.keyboard.type("new")
+        press(page, "Save")
+        expect(page.locator("dialog")).to_have_count(0)
+    stored = site.query(site.key("read"), "clicked", sql="SELECT id, note FROM a")
+    assert stored.json()["items"] == [{"id": "k", "note": "new"}]
+
+
 def test_grid_shows_jsonb_and_vectors_as_text_and_other_blobs_in_hex(
     browser: Browser, site: Site
 ) -> None:
