@@ -55,6 +55,9 @@ class Task(Struct, tag=True):
     pushed: Annotated[list[str], Since(6)] = []
     """The names of the migrations that a push is about to store. These must have no strings in
     double quotes."""
+    replaced: Annotated[list[Migration], Since(8)] = []
+    """If the push is a squash, the stored migrations that it replaces. The migrations of ``plan``
+    up to the same number must give a new database the same definitions and rows."""
 
 
 class Finding(tasks.Finding):

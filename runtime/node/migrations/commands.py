@@ -235,6 +235,7 @@ class Migrations(Service):
             seconds=self._timeout_s,
             folder_order=order if order != plan.names else [],
             pushed=await self._new_names(arguments, plan),
+            replaced=changes.squashed_by(plan, self._stored(arguments), arguments.match),
         )
         rehearsal = Rehearsal(
             number=plan.last,
