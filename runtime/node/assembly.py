@@ -468,17 +468,17 @@ async def assemble(
         node.on_record.append(created.record_changed)
         return created
 
-    migration_sets, migration_stops = add_migrations(
+    migration_sets, set_lease, migration_stops = add_migrations(
         node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)
     )
-    node.add(
-        FleetQuery(node, migration_sets, scanner(QUERY), max_result=settings.gateway.max_result)
-    )
+    node.add(FleetQuery(node, set_lease, scanner(QUERY), max_result=settings.gateway.max_result))
     add_changes(
         node,
         directories=prerequisites.directories,
         supervisor=supervisor,
         histories=history.histories,
+        sets=migration_sets,
+        set_lease=set_lease,
         secret=keys.ca_key,  # Unlike the cluster secret, this key outlives a rotation.
     )
     await add_admin(

@@ -130,20 +130,27 @@ class _WithoutSandboxes(Scanner[Any, Any]):
 
 
 class _Sets:
-    """Keeps the migration sets in memory."""
+    """Keeps the migration sets in memory. It also stands for their copy and their lease."""
 
     def __init__(self) -> None:
-        self.of_app: dict[str, tuple[MigrationSet, ...]] = {}
+        self.rows: dict[str, tuple[MigrationSet, ...]] = {}
+        self.copy = self
+
+    def of(self, app: str) -> tuple[MigrationSet, ...]:
+        return self.rows.get(app, ())
+
+    async def current(self, app: str) -> tuple[MigrationSet, ...]:
+        return self.of(app)
 
     async def load(self) -> None:
         pass
 
-    async def announced(self) -> Any:
-        return self.of_app
+    async def announce(self) -> None:
+        pass
 
     async def change(self, app: str, changed: Any) -> Any:
-        self.of_app[app] = changed(self.of_app.get(app, ()))
-        return self.of_app[app]
+        self.rows[app] = changed(self.of(app))
+        return self.rows[app]
 
 
 async def scans(node: LocalNode, tasks: trio.Nursery) -> None:
@@ -172,7 +179,7 @@ async def scans(node: LocalNode, tasks: trio.Nursery) -> None:
                 cursor = (await query.query_all(arguments, Request(OPERATOR))).next_cursor or ""
 
     rehearsals = scanner(REHEARSAL)
-    commands = Migrations(node.state, sets, _UNUSED, rehearsals, 60)
+    commands = Migrations(node.state, sets, sets, _UNUSED, rehearsals, 60)
     files = {"1_users.sql": "CREATE TABLE users (id)"}
     async with measured("push: rehearse the first one of a set"):
         push = migrations.PushMigrations(app=APP, match="t-*", files=files)
@@ -180,10 +187,12 @@ async def scans(node: LocalNode, tasks: trio.Nursery) -> None:
     async with measured("push: one poll of its status"):
         (status,) = await commands.status(migrations.ListMigrations(app=APP))
     assert (status.databases, status.unknown) == (len(node.state.records), 0)
-    rollouts = Rollouts(node, sets, _UNUSED, rehearsals, _UNUSED)
+    rollouts = Rollouts(node, sets, sets, _UNUSED, rehearsals, _UNUSED)
     for wave in ("first", "rest"):
         async with measured(f"push: choose the databases of the wave {wave}"):
-            await rollouts._due(APP, MigrationSet("t-*", sets.of_app[APP][0].plan, wave=wave))
+            await rollouts._due(
+                APP, MigrationSet("t-*", sets.of(APP)[0].plan, wave=wave, eager=True)
+            )
 
 
 async def main(databases: int, directory: Path) -> None:

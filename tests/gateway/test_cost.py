@@ -26,7 +26,7 @@ from runtime.gateway.edge.listener import Listener
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
-from runtime.gateway.routing.schema_gate import KnownSets
+from runtime.gateway.routing.known_sets import KnownSets
 from tests.gateway.edge_world import answer
 from tests.gateway.gateway_world import databases, rqliteds
 

@@ -63,7 +63,7 @@ from runtime.node.workers.workers import GatewayHost
 from tests.simulation import bucket
 from tests.simulation.rqlited import Failed, Group, Rqlited
 from tests.simulation.sandboxes import RehearsalSandbox, SqlSandbox, SqlSandboxes
-from tests.simulation.scheduling import Endpoint, EventLoop, Process, Threads
+from tests.simulation.scheduling import Endpoint, EventLoop, Process, Threads, suspended
 
 APP = "shop"
 EPOCH = 1_000_000_000
@@ -197,6 +197,16 @@ class Cluster:
             group.notify()
 
     @contextmanager
+    def frozen(self, machine: Machine) -> Generator[None]:
+        """Stop all processes of a machine within this context. What is sent to its node is lost."""
+        self.counts["freeze"] += 1
+        with (
+            self.partition(machine),
+            suspended(lambda context: context.get(MACHINE) == machine.name),
+        ):
+            yield
+
+    @contextmanager
     def without_links_between_gateways(self) -> Generator[None]:
         """Break and refuse the connections between gateways within this context. A follower then
         stands in for the leader's gateway."""
@@ -230,6 +240,8 @@ class Machine:
         self.directories = Directories(cluster.directory / self.name)
         self.clock_offset = 0.0
         self.lags = False
+        self.is_deaf = False
+        """Whether the requests of other nodes fail, while its own and all messages get through."""
         self.parts: Parts | None = None
         """The parts of the node, while it serves."""
         self.halted: Halted | None = None
@@ -609,7 +621,7 @@ class Network:
 
     async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
         await trio.sleep(self._latency())
-        if (other := self._others().get(peer)) is None:
+        if (other := self._others().get(peer)) is None or other._machine.is_deaf:
             raise PeerUnreachable(f"{peer} is down")
         result: bytes | Exception = PeerUnreachable(f"{peer} did not answer {kind}")
         answered = trio.Event()

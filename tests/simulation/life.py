@@ -24,6 +24,7 @@ from tests.simulation import checks
 from tests.simulation.bucket import Fault
 from tests.simulation.checks import DAY, KEEP, MARGIN
 from tests.simulation.cluster import Cluster, Machine, Response
+from tests.simulation.deploy import Absence, Deploy, Sequel
 from tests.simulation.tenant import (
     EVERYTHING,
     SCHEMA,
@@ -359,6 +360,15 @@ class Life:
         await self._pass(1.1)
         await self._pass(0)
 
+    async def put_to_sleep(self, name: str) -> None:
+        """Return once a database hibernates."""
+        for _ in range(_TRIES):
+            await self._insist(0, "POST admin/database/sleep", name=name)
+            await trio.sleep(1)
+            if (await self._insist(0, "GET database/info", database=name)).body["hibernating"]:
+                return
+        raise AssertionError(f"{name} does not hibernate")
+
     async def send(self, node: int, route: str, **fields: Any) -> None:
         """Send one POST request, and wait for its aftermath, such as a pause. Nothing is checked,
         so that this step costs no more than its request."""
@@ -382,13 +392,21 @@ class Life:
             for tenant in self.tenants:
                 await self._observe(tenant, node)
 
+    async def deploy(self, node: int, absence: Absence, then: Sequel) -> None:
+        """Push a migration to hibernating tenants while a machine misses it."""
+        if self.options.migrates:
+            await Deploy(self, node).play(absence, then)
+
+    @property
+    def folder(self) -> dict[str, str]:
+        return {f"{n}_step.sql": migration(n) for n in range(1, self._migrations + 1)}
+
     async def _push(self, node: int = 0) -> None:
-        files = {f"{n}_step.sql": migration(n) for n in range(1, self._migrations + 1)}
-        await self._insist(node, "POST admin/migration/push", match="t*", files=files)
+        await self._insist(node, "POST admin/migration/push", match="t*", files=self.folder)
         for attempt in range(_TRIES):
             await self._pass(min(attempt, 5) // 2)
             (status,) = (await self._insist(node, "GET admin/migration/list")).body["items"]
-            if status["target"] == self._migrations:
+            if status["state"] == "done" and status["target"] == self._migrations:
                 return
             if attempt == 2 * _TRIES_WITH_FAULTS:
                 await self.heal()
@@ -513,8 +531,9 @@ class Life:
             checks.same_rows(rows_from(db.execute(EVERYTHING)), tenant.now.rows, what)
         self.cluster.counts["sync"] += 1
 
-    async def _mirror(self, chosen: Tenant, node: int) -> None:
-        """Follow the change feed. Only a restore or an expiry may reset the cursor."""
+    async def _mirror(self, chosen: Tenant, node: int, rows: Rows | None = None) -> None:
+        """Follow the change feed, after which the mirror has to have the tenant's rows, or
+        ``rows``. Only a restore or an expiry may reset the cursor."""
         route = "GET database/changes"
         mirror = chosen.mirror
         while mirror is not None:
@@ -530,7 +549,8 @@ class Life:
                 mirror.apply(change)
             mirror.cursor = page.body["cursor"]
             if not page.body["more"]:
-                checks.same_rows(mirror.rows, chosen.now.rows, f"the mirror of {chosen.name}")
+                what = f"the mirror of {chosen.name}"
+                checks.same_rows(mirror.rows, rows or chosen.now.rows, what)
                 mirror.state = chosen.now
                 self.cluster.counts["changes mirrored"] += len(changes)
                 return

@@ -9,8 +9,8 @@ import itertools
 import math
 import random
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import trio
@@ -20,6 +20,26 @@ from greenlet import getcurrent, greenlet
 def block(seconds: float) -> None:
     """Within the work of :meth:`Threads.run`, let all others run for this time."""
     getcurrent().parent.switch(seconds)
+
+
+@contextmanager
+def suspended(is_chosen: Callable[[contextvars.Context], bool]) -> Generator[None]:
+    """Within this context, trio runs no task whose context variables satisfy ``is_chosen``."""
+    runnable = trio._core._run.GLOBAL_RUN_CONTEXT.runner.runq
+    held: list[trio.lowlevel.Task] = []
+
+    class Hold(trio.abc.Instrument):
+        def task_scheduled(self, task: trio.lowlevel.Task) -> None:
+            if is_chosen(task.context):
+                runnable.remove(task)
+                held.append(task)
+
+    trio.lowlevel.add_instrument(instrument := Hold())
+    try:
+        yield
+    finally:
+        trio.lowlevel.remove_instrument(instrument)
+        runnable.extend(held)
 
 
 class Threads:

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 from tests.simulation.bucket import Fault
+from tests.simulation.deploy import Absence, Sequel
 from tests.simulation.life import Options, Victim, Write
 from tests.simulation.story import Step, Story
 
@@ -46,6 +47,11 @@ _OPERATIONS: dict[str, dict[str, st.SearchStrategy[Any]]] = {
     "drop": _ON_TENANT | {"erase": st.booleans()},
     "undrop": {"node": _ONE_OF_THREE},
     "migrate": {"node": _ONE_OF_THREE},
+    "deploy": {
+        "node": _ONE_OF_THREE,
+        "absence": st.sampled_from(get_args(Absence)),
+        "then": st.sampled_from(get_args(Sequel)),
+    },
 }
 _PAST = ("read_past", "fork", "restore", "revert", "check_backup", "follow")
 _LONG_OPERATIONS: dict[str, dict[str, st.SearchStrategy[Any]]] = {

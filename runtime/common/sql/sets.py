@@ -56,6 +56,8 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     """The names in ``failures`` whose migration only a rollout retries, and not a client's
     statement. Each is mapped to its database's incarnation and the generation of its last restore,
     so that a new or restored database of the same name is migrated as usual."""
+    undos: Annotated[int, Since(8)] = 0
+    """How many pushes were undone."""
 
     def needs_rollout(self, name: str) -> bool:
         """Return whether a rollout has to migrate this database even if it hibernates. That is so
@@ -63,16 +65,27 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
         return name in self.final or name in self.slow or ALL_OTHERS in self.slow
 
     @property
+    def is_released(self) -> bool:
+        """Whether all databases have to have the migrations of the latest push."""
+        return self.released or self.wave == "rest"
+
+    @property
     def allowed(self) -> int:
         """The number of the last migration that may be applied now. While the rollout is paused,
-        that excludes the migrations of the latest push."""
+        that excludes the migrations of the latest push, unless a statement needs them."""
         return self.previous if self.state == "paused" else self.plan.last
 
     @property
     def target(self) -> int:
         """The number of the migration to which a database must be brought before its next statement
-        runs."""
-        return self.allowed if self.released or self.wave == "rest" else self.previous
+        runs. Only an undo lowers it."""
+        return self.plan.last if self.is_released else self.previous
+
+    @property
+    def shown(self) -> str:
+        """Identifies the schema that reads of the set's databases show. An undo does not bring an
+        earlier value back, because somebody may have read the withdrawn schema in between."""
+        return f"{self.undos}.{self.plan.digest(self.target)[:16]}"
 
 
 def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
@@ -81,6 +94,13 @@ def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
     return next(
         (migration_set for migration_set in sets if fnmatchcase(name, migration_set.match)), None
     )
+
+
+def shown_by(sets: Iterable[MigrationSet], name: str) -> str:
+    """Return a value that changes whenever reads of the database ``name`` may show another schema,
+    although nothing was written. It is empty if they show only what is stored."""
+    migration_set = set_of(sets, name)
+    return "" if migration_set is None or name in migration_set.failures else migration_set.shown
 
 
 decode: Final = msgspec.json.Decoder(tuple[MigrationSet, ...]).decode

@@ -31,7 +31,15 @@ from runtime.common.requests.calls import NO_APP, Call, Caller, checked, public_
 from runtime.common.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_title
 from runtime.common.requests.shares import Shares
 from runtime.common.sql.messages import EXPIRE_KEYS, ExpireKeys, Request, Statement
-from runtime.common.sql.work import MIGRATE_ENDPOINT, Export, Migrate, Revert, RevertProgress, Work
+from runtime.common.sql.work import (
+    MIGRATE_ENDPOINT,
+    STORE_SHOWN_ENDPOINT,
+    Export,
+    Migrate,
+    Revert,
+    RevertProgress,
+    Work,
+)
 from runtime.gateway.api import bodies, console, platform
 from runtime.gateway.api.auditing import Auditor
 from runtime.gateway.api.copies.embedded import Embedded
@@ -138,6 +146,9 @@ class Gateway:
             for path in (MIGRATE_ENDPOINT, EXPIRE_KEYS)
         }
         self._submittable[PROBE] = Endpoint(PROBE, (), "admin", self._probe, bounds)
+        self._submittable[STORE_SHOWN_ENDPOINT] = Endpoint(
+            STORE_SHOWN_ENDPOINT, (), "admin", self._store_shown, bounds
+        )
         self._platform = platform.Platform(config, callers, sql.queues, by_path)
         self._fallback_router = _router(public, public_path)
         self._handlers_by_route = {
@@ -366,6 +377,12 @@ class Gateway:
         """Migrate a database or expire its idempotency keys, as the node has requested."""
         work = msgspec.json.decode(call.body, type=Migrate | ExpireKeys)
         return msgspec.json.encode(await self._sql.executor.serve(call, work))
+
+    async def _store_shown(self, call: Call) -> bytes:
+        executor = self._sql.executor
+        migrating = msgspec.structs.replace(call, migrates=True)
+        await executor.schema_gate.store_shown(migrating, call.body.decode(), executor.serve)
+        return b""
 
     async def _probe(self, call: Call) -> bytes:
         """Check that this worker can run SQL, with a query on an empty scratch database."""

@@ -4,6 +4,7 @@
   (R37). It holds a permit until it ends (P30). A hibernating database is exported from a sealed
   replica, if that has the newest rows (P35).
 - Otherwise the router finds the leader's node, which makes the file from its replica.
+- An export of the present has what a read shows, so pending migrations are stored first.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import BinaryIO, Final
 
 from attrs import define, field
 
+from runtime.common.operations.history import NOW
 from runtime.common.requests.calls import Access, Call, checked
 from runtime.common.requests.problems import ApiError, Retry
 from runtime.common.requests.shares import Shares
@@ -22,8 +24,8 @@ from runtime.gateway.api import bodies
 from runtime.gateway.api.past import Past
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.pool import files
-from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sealed import SealedReader
+from runtime.gateway.routing.executor import Executor
+from runtime.gateway.routing.router import Local
 
 _CHUNK: Final = 1 << 18
 
@@ -35,8 +37,7 @@ class Exports:
     may raise :class:`ApiError`."""
 
     slots: Shares
-    _router: Router
-    _sealed: SealedReader
+    _executor: Executor
     _past: Past
     reading: list[str] = field(factory=list[str], init=False)
     """The paths of the awake replicas that an export is reading now. The worker delays a Raft
@@ -63,14 +64,19 @@ class Exports:
             await self._export(call, work, None)
 
     async def _export(self, call: Call, work: Export, at: str | None) -> None:
+        executor = self._executor
+        if at in (None, NOW) and not call.caller.forwarded:
+            await executor.schema_gate.store_shown(call, work.database, executor.serve)
         try:
             async with asyncio.timeout_at(call.deadline):
                 if at is not None:
                     await _send(call, await self._past.exported(call, work.database, at))
-                elif file := await self._sealed.whole(call, work.database, as_sql=work.as_sql):
+                elif file := await executor.sealed_reader.whole(
+                    call, work.database, as_sql=work.as_sql
+                ):
                     await _send(call, file)
                 else:
-                    await self._router.run(call, work, "leader", self._export_local)
+                    await executor.router.run(call, work, "leader", self._export_local)
         except TimeoutError:
             raise ApiError("query-timeout", call.too_late) from None
 

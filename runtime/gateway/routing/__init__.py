@@ -10,6 +10,7 @@ call.
 - ``forwarding`` sends calls to other nodes, whose addresses ``routes`` caches. ``siblings`` sends
   them to other workers of this node. Both use a ``link``, for the messages of
   :mod:`runtime.common.sql.work`.
+- ``known_sets`` has the migration sets, and the lease under which they may be used.
 - ``schema_gate`` migrates a database that lacks a migration of its migration set, before a
   statement runs.
 - ``stalls`` detects a frozen rqlited, and ``suspicion`` reports a leader that seems to be lost.

@@ -80,10 +80,10 @@ class Tenants(Service):
         append to the response. Raises what :meth:`Stops.wait` raises."""
         app = record.creation.app
         name = record.creation.name
-        if set_of(self._sets.of_app.get(app, ()), name) is None:
+        if set_of(self._sets.copy.of(app), name) is None:
             return ""
         unchecked = await self._stops.wait(operations.CANCEL, app, name, notified)
-        migration_set = set_of(self._sets.of_app.get(app, ()), name)
+        migration_set = set_of(self._sets.copy.of(app), name)
         if (
             migration_set is not None
             and migration_set.failures.get(name) == CANCELLED

@@ -1,9 +1,9 @@
 """Notices that a database may have changed, and resumes the long polls that wait for a change.
 
 It reads no database, and watches only the applications that somebody has followed on this node. A
-*sign* of a possible change is a change of the database's record, or of the write-ahead log of its
-local replica. A database that is awake only on other nodes cannot be watched, so it gets a sign
-periodically.
+*sign* of a possible change is a change of the database's record, of the write-ahead log of its
+local replica, or of the schema that its migration set has it show. A database that is awake only on
+other nodes cannot be watched, so it gets a sign periodically.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from protocol.report import views
 from protocol.wire.records import Record
 from runtime.common.machine import randomness
 from runtime.common.machine.directories import WalState
+from runtime.common.sql.sets import shown_by
+from runtime.node.migrations.changes import Sets
 from runtime.node.rqlited.running import Run
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
@@ -156,6 +158,12 @@ class Activity(Service):
             if record is None:
                 del self._names[incarnation]
                 self._again.pop(incarnation, None)
+
+    def on_sets(self, app: str, old: Sets, new: Sets) -> None:
+        """Mark the databases that show another schema after a change of their migration sets."""
+        for incarnation, (its_app, name) in self._names.items():
+            if its_app == app and shown_by(old, name) != shown_by(new, name):
+                self._mark_changed(incarnation, again=incarnation in self._again)
 
     def _mark_changed(self, incarnation: str, *, again: bool) -> None:
         """Record that a database may have changed, and resume the requests that wait for it. With

@@ -13,27 +13,32 @@ import base64
 import hmac
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from typing import Final
+from typing import Annotated, Final
 from weakref import WeakValueDictionary
 
 import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from protocol.ids import Peer
 from protocol.wire.records import Position, Record
+from protocol.wire.versions import Since
+from runtime.common.machine import clock
 from runtime.common.operations import changes as operations
 from runtime.common.operations.changes import Batch, Change
 from runtime.common.operations.declaration import Rejected
 from runtime.common.sql.changed import listed_changes, with_text_integers
 from runtime.common.sql.messages import Effect
 from runtime.common.sql.reverts import LoggedRequest
+from runtime.common.sql.sets import shown_by
 from runtime.node.changes.activity import Activity
 from runtime.node.changes.log import Cursor, Logs, Page
 from runtime.node.history import search
 from runtime.node.history.errors import Gap, HistoryError
 from runtime.node.history.handlers.past import explained, parse_position
 from runtime.node.history.service import Histories
+from runtime.node.migrations.lease import SetLease
 from runtime.node.network.network import PeerRejected, PeerUnreachable
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Request, Service, handles
@@ -47,7 +52,16 @@ size, the page still fits into a frame to a worker."""
 _READERS: Final = 4
 """How many requests may read the change feed of one database at a time. The limit leaves threads
 for other databases."""
+_SHOWN_SINCE: Final = 8
+"""The first protocol version in which all nodes accept a cursor with ``shown``."""
 _START_AGAIN: Final = "get a new cursor, and then read the tables again"
+
+
+class _ClientCursor(Cursor, frozen=True, array_like=True):
+    """The cursor that a client gets."""
+
+    shown: Annotated[str, Since(8)] = ""
+    """The result of :func:`shown_by` of which the client has been notified."""
 
 
 class _Read(Struct):
@@ -74,13 +88,20 @@ class Feed(Service):
     nodes, for the cluster's whole life."""
 
     def __init__(
-        self, node: LocalNode, histories: Histories, logs: Logs, activity: Activity, secret: bytes
+        self,
+        node: LocalNode,
+        histories: Histories,
+        logs: Logs,
+        activity: Activity,
+        set_lease: SetLease,
+        secret: bytes,
     ) -> None:
         self._node = node
         self._state = node.state
         self._histories = histories
         self._logs = logs
         self._activity = activity
+        self._set_lease = set_lease
         self._key = hmac.digest(secret, b"torpor change feed", "sha256")
         self._readers = WeakValueDictionary[str, trio.Semaphore]()
         node.network.serve("changes", self._serve)
@@ -167,21 +188,36 @@ class Feed(Service):
         record = request.record
         activity = self._activity
         name = record.creation.app, record.creation.name
-        cursor = self._verified(arguments.after, record) if arguments.after else None
+        cursor, notified = None, None
+        if arguments.after:
+            cursor, notified = self._verified(arguments.after, record)
         deadline = trio.current_time() + (arguments.wait if cursor else 0)
         activity.watch(record)
         readers = self._readers.setdefault(record.incarnation, trio.Semaphore(_READERS))
         while True:
+            seen = activity.last_sign(name)
+            shown = await self._shown(record)
+            notified = shown if notified is None else notified
             async with readers:
-                seen = activity.last_sign(name)
-                page = await self._read(
-                    _Read(record.incarnation, cursor, current=not arguments.wait)
-                )
+                current = not arguments.wait or shown != notified
+                page = await self._read(_Read(record.incarnation, cursor, current=current))
             batches = batches_of(page, big_integers_as_text=arguments.big_integers == "text")
+            # The reload comes after all logged rows, because those may have the earlier schema.
+            if shown != notified and not page.more:
+                position = Position(page.cursor.generation, page.cursor.index)
+                batches.append(Batch(str(position), clock.now(), [Change("reload")]))
+                notified = shown
             if batches or page.more or trio.current_time() >= deadline or self._state.may_exit:
-                return operations.Changes(batches, self._signed(page.cursor), page.more)
+                return operations.Changes(batches, self._signed(page.cursor, notified), page.more)
             cursor = page.cursor
             await activity.wait(name, deadline, lambda seen=seen: activity.last_sign(name) > seen)
+
+    async def _shown(self, record: Record) -> str:
+        """Return :func:`shown_by` for a database. A push or an undo changes the rows that a
+        hibernating database shows, and leaves nothing in its log. Raises :class:`Rejected`."""
+        if self._state.versions.written < _SHOWN_SINCE:
+            return ""
+        return shown_by(await self._set_lease.current(record.creation.app), record.creation.name)
 
     async def _read(self, read: _Read) -> Page:
         """Return a page of changes from the first live member that can read it. This node is tried
@@ -233,20 +269,23 @@ class Feed(Service):
         except (HistoryError, OSError) as error:
             return _Response(error=str(error))
 
-    def _signed(self, cursor: Cursor) -> str:
-        payload = msgspec.msgpack.encode(cursor)
+    def _signed(self, cursor: Cursor, shown: str) -> str:
+        payload = msgspec.msgpack.encode(
+            _ClientCursor(*astuple(cursor), shown) if shown else cursor
+        )
         signature = hmac.digest(self._key, payload, "sha256")[:_SIGNATURE_BYTES]
         return base64.urlsafe_b64encode(signature + payload).decode().rstrip("=")
 
-    def _verified(self, text: str, record: Record) -> Cursor:
-        """Decode a cursor that a client has sent. Raises :class:`Rejected` if its signature is
-        wrong, or if it belongs to a database other than that of ``record``."""
+    def _verified(self, text: str, record: Record) -> tuple[Cursor, str]:
+        """Decode a client's cursor into the arguments of :meth:`_signed`. Raises :class:`Rejected`
+        if its signature is wrong, or if it belongs to a database other than that of ``record``."""
         with suppress(ValueError, msgspec.MsgspecError):
             payload = base64.urlsafe_b64decode(f"{text}==")[_SIGNATURE_BYTES:]
-            cursor = msgspec.msgpack.decode(payload, type=Cursor)
-            if hmac.compare_digest(self._signed(cursor).encode(), text.encode()):
+            *place, shown = astuple(msgspec.msgpack.decode(payload, type=_ClientCursor))
+            cursor = Cursor(*place)
+            if hmac.compare_digest(self._signed(cursor, shown).encode(), text.encode()):
                 if cursor.incarnation == record.incarnation:
-                    return cursor
+                    return cursor, shown
                 detail = "this cursor belongs to another database, or to one that was dropped"
                 raise Rejected(f"{detail}: {_START_AGAIN}", "cursor-reset")
         raise Rejected(

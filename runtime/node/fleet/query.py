@@ -20,7 +20,7 @@ from runtime.common.sql.normalization import normalized
 from runtime.common.sql.plans import Plan
 from runtime.common.sql.sets import MigrationSet, set_of
 from runtime.common.tasks.fleet import Query, QueryFinding
-from runtime.node.migrations.store import SetStore
+from runtime.node.migrations.lease import SetLease
 from runtime.node.scans.scanner import Scanner
 from runtime.node.scans.selection import Selection
 from runtime.node.services.local_node import LocalNode
@@ -47,13 +47,13 @@ class FleetQuery(Service):
     def __init__(
         self,
         node: LocalNode,
-        store: SetStore,
+        lease: SetLease,
         scanner: Scanner[Query, QueryFinding],
         *,
         max_result: int,
     ) -> None:
         self._node = node
-        self._store = store
+        self._lease = lease
         self._scanner = scanner
         self._max_result = max_result
 
@@ -70,7 +70,6 @@ class FleetQuery(Service):
         # A node that is cut off would miss new databases, and read others as they were before.
         if state.syncing or len(self._node.live()) < majority(len(state.known)):
             raise Rejected("this node reaches no majority of its cluster: retry", "unavailable")
-        await self._store.load()
         selection = Selection(state, arguments.app, arguments.match, arguments.cursor)
         records = await selection.take(arguments.limit)
         total = len(records)
@@ -117,7 +116,7 @@ class FleetQuery(Service):
     ) -> list[QueryFinding]:
         """Run the query on each of these databases, and return the results in the same order. A
         database that lacks required migrations is queried as if it had them, but is not changed."""
-        sets = self._store.of_app.get(arguments.app, ())
+        sets = await self._lease.current(arguments.app)
         by_set = defaultdict[int, list[Record]](list)
         findings: dict[str, QueryFinding] = {}
         for record in records:

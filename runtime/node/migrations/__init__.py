@@ -4,12 +4,13 @@
 ``feature`` adds the services to a node. Start with ``commands``, which has the handlers.
 
 - ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes how
-  each command changes a set.
+  each command changes a set. ``lease`` keeps a node from using an outdated copy of the sets.
 - :mod:`runtime.common.tasks.migrations` declares a rehearsal, which :mod:`runtime.node.scans` runs
   on many databases.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
 - ``census`` counts the schemas of hibernating databases for the status.
 - ``stops`` waits until the migrations that a command has stopped have ended.
+- ``forks`` has a database store its pending migrations before it is forked out of its set.
 
 :mod:`runtime.sandbox.migrations` is the confined code that reads, applies and rehearses them.
 

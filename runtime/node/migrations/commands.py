@@ -35,9 +35,11 @@ from runtime.common.tasks.migrations import Finding, Folder, Parsed, Task
 from runtime.common.tasks.scans import Report
 from runtime.node.migrations import changes, undo
 from runtime.node.migrations.census import Census
+from runtime.node.migrations.changes import Sets
+from runtime.node.migrations.lease import SetLease
 from runtime.node.migrations.rollouts import AT_A_TIME
 from runtime.node.migrations.stops import Stops
-from runtime.node.migrations.store import Sets, SetStore
+from runtime.node.migrations.store import SetStore
 from runtime.node.scans import selection
 from runtime.node.scans.scanner import COMMITTING, SandboxEnded, Scanner
 from runtime.node.scans.selection import Selection
@@ -51,7 +53,7 @@ _WAVES: Final = {
     "first": "the first database is being migrated",
     "ten": "the next ten databases are being migrated",
     "awake": "the databases that are awake or slow are being migrated",
-    "rest": "the hibernating databases are being woken and migrated",
+    "rest": "the databases that have woken meanwhile are being migrated",
 }
 
 
@@ -63,6 +65,7 @@ class Migrations(Service):
         self,
         state: NodeState,
         store: SetStore,
+        lease: SetLease,
         stops: Stops,
         scanner: Scanner[Task, Finding],
         timeout_s: float,
@@ -70,6 +73,7 @@ class Migrations(Service):
         self._timeout_s = timeout_s
         self._state = state
         self._store = store
+        self._lease = lease
         self._stops = stops
         self._scanner = scanner
         self._censuses: dict[tuple[str, str], Census] = {}
@@ -164,7 +168,7 @@ class Migrations(Service):
         return parsed.migrations
 
     def _stored(self, arguments: OfApp) -> Sets:
-        return self._store.of_app.get(arguments.app, ())
+        return self._store.copy.of(arguments.app)
 
     async def _prepare_push(
         self, arguments: operations.CheckMigrations, folder: list[Migration]
@@ -279,7 +283,7 @@ class Migrations(Service):
         database = DatabaseName(arguments.app, arguments.name)
         file = Path(arguments.file)
         await self._store.load()
-        migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
+        migration_set = sets.set_of(self._store.copy.of(database.app), database.name)
         if migration_set is None or not migration_set.plan.migrations:
             return
         tasks = [Task(migration_set.plan, runs=True, seconds=self._timeout_s)]
@@ -348,20 +352,18 @@ class Migrations(Service):
         """Wait until the migrations that the changed set no longer allows have ended, and return
         the response that begins with ``detail``."""
         notified = await self._store.announce()
+        await self._lease.settle()
         unchecked = await self._stops.wait(operation, arguments.app, arguments.match, notified)
         return Changed(detail + unchecked)
 
     @handles(operations.PAUSE)
     async def pause(self, arguments: operations.OfSet) -> Changed:
         migration_set = await self._change(arguments, changes.paused)
-        detail = (
-            f"{_label(arguments)} is paused: no database goes beyond schema {migration_set.allowed}"
-        )
-        if migration_set.released:
-            detail += (
-                f"; hibernating ones that were only read with schema {migration_set.plan.last} "
-                "serve their older schema again"
-            )
+        detail = f"{_label(arguments)} is paused: "
+        if migration_set.is_released:
+            detail += _describe_state(migration_set)
+        else:
+            detail += f"no database goes beyond schema {migration_set.allowed}"
         return await self._stopped(operations.PAUSE, arguments, detail)
 
     @handles(operations.RESUME)
@@ -382,17 +384,46 @@ class Migrations(Service):
 
     @handles(operations.FORGET)
     async def forget(self, arguments: operations.OfSet) -> Changed:
+        """Remove a set, unless a database would lose migrations that its reads have shown."""
+
         def without(current: Sets) -> Sets:
             forgotten = changes.find(current, arguments.match)
+            if forgotten.target and forgotten.shown != checked.shown:
+                raise Rejected("the set has changed meanwhile: repeat the command", "conflict")
             return tuple(
                 migration_set for migration_set in current if migration_set is not forgotten
             )
 
         _validate_set(arguments)
+        await self._store.load()
+        checked = changes.find(self._stored(arguments), arguments.match)
+        if behind := await self._behind(arguments, checked):
+            raise Rejected(
+                f"nothing was changed: {len(behind)} databases, such as {behind[0]}, show schema "
+                f"{checked.target} but may not have stored it, and would lose it. Run `torpor "
+                "migrate push --eager` with the set's folder first",
+                "conflict",
+            )
         await self._store.change(arguments.app, without)
         self._censuses.pop((arguments.app, arguments.match), None)
         detail = f"{_label(arguments)} is no longer a set; its databases keep their schemas"
         return await self._stopped(operations.FORGET, arguments, detail)
+
+    async def _behind(self, arguments: operations.OfSet, migration_set: MigrationSet) -> list[str]:
+        """Return the databases that are not known to have stored the set's released schema, except
+        those that do not show it because they have failed."""
+        behind: list[str] = []
+        if not migration_set.target:
+            return behind
+        async for records in self._databases(arguments):
+            report = await self._scanner.run(records, Task(migration_set.plan, runs=False))
+            for finding in report.databases:
+                has_failed = finding.database in migration_set.final or (
+                    finding.readable and finding.error
+                )
+                if not has_failed and (finding.number or 0) < migration_set.target:
+                    behind.append(finding.database)
+        return behind
 
     @handles(operations.FAILED)
     async def failed(self, arguments: operations.MigrationFailed) -> Changed:
@@ -422,7 +453,7 @@ class Migrations(Service):
                 current, changes.made_final(migration_set, {arguments.name: contents})
             )
 
-        if noted(stored := self._store.of_app.get(arguments.app, ())) != stored:
+        if noted(stored := self._store.copy.of(arguments.app)) != stored:
             await self._store.change(arguments.app, noted)
         return Changed("the failure is recorded")
 
@@ -433,12 +464,15 @@ class Migrations(Service):
         """Return the status of each migration set that matches the arguments. This first waits
         until the live nodes confirm that they have the current sets, or until that times out."""
         deadline = trio.current_time() + operations.STATUS.timeout_s / 2
+        await self._lease.current(arguments.app)
         matching = [
             (app, migration_set)
-            for app, of_app in sorted((await self._store.announced()).items())
-            for migration_set in of_app
-            if arguments.app in ("", app) and arguments.match in ("", migration_set.match)
+            for app in sorted(self._store.copy.rows)
+            if arguments.app in ("", app)
+            for migration_set in await self._lease.current(app)
+            if arguments.match in ("", migration_set.match)
         ]
+        await self._store.announce()
         return [await self._status(app, migration_set, deadline) for app, migration_set in matching]
 
     async def _census(self, app: str, migration_set: MigrationSet) -> Census:
@@ -607,8 +641,15 @@ def _progress(migration_set: MigrationSet, findings: list[Finding]) -> list[str]
 
 
 def _describe_state(migration_set: MigrationSet) -> str:
+    if migration_set.state == "rolling" and migration_set.wave == "rest" and migration_set.eager:
+        return "the hibernating databases are being woken and migrated"
     if migration_set.state == "rolling":
         return _WAVES[migration_set.wave]
+    if migration_set.state == "paused" and migration_set.is_released:
+        return (
+            f"no wave runs, but schema {migration_set.target} is released, so a database still "
+            "gets it before its next statement"
+        )
     if migration_set.state == "paused":
         return f"it is paused, and no further database goes beyond schema {migration_set.allowed}"
     if migration_set.state == "done":

@@ -6,6 +6,8 @@ from runtime.common.settings.load import Settings
 from runtime.common.tasks.migrations import Finding, Task
 from runtime.node.history.service import Histories
 from runtime.node.migrations.commands import Migrations
+from runtime.node.migrations.forks import Forks
+from runtime.node.migrations.lease import SetLease
 from runtime.node.migrations.rollouts import Rollouts
 from runtime.node.migrations.stops import Stops
 from runtime.node.migrations.store import SetStore
@@ -21,11 +23,14 @@ def add_migrations(
     gateway: GatewayHost,
     histories: Histories,
     scanner: Scanner[Task, Finding],
-) -> tuple[SetStore, Stops]:
+) -> tuple[SetStore, SetLease, Stops]:
     """Add the services to the node, and return the parts that other features use."""
     store = SetStore(node, gateway)
+    lease = SetLease(node, store)
     stops = Stops(node, gateway)
-    migrations = Migrations(node.state, store, stops, scanner, settings.gateway.migration_timeout)
+    timeout_s = settings.gateway.migration_timeout
+    migrations = Migrations(node.state, store, lease, stops, scanner, timeout_s)
     node.on_record.append(migrations.record_changed)
-    node.add(store, Rollouts(node, store, gateway, scanner, histories), migrations)
-    return store, stops
+    rollouts = Rollouts(node, store, lease, gateway, scanner, histories)
+    node.add(store, lease, rollouts, migrations, Forks(lease, gateway))
+    return store, lease, stops

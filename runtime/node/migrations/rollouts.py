@@ -39,7 +39,9 @@ from runtime.common.tasks import migrations as tasks
 from runtime.common.tasks.migrations import Task
 from runtime.node.history.service import Histories
 from runtime.node.migrations import changes, undo
-from runtime.node.migrations.store import Sets, SetStore
+from runtime.node.migrations.changes import Sets
+from runtime.node.migrations.lease import SetLease
+from runtime.node.migrations.store import SetStore
 from runtime.node.scans.scanner import Scanner
 from runtime.node.scans.selection import Selection
 from runtime.node.services.local_node import LocalNode
@@ -70,6 +72,7 @@ def _stage(migration_set: MigrationSet) -> object:
         migration_set.state,
         migration_set.wave,
         migration_set.force,
+        migration_set.eager,
         migration_set.plan.digest(migration_set.plan.last),
     )
 
@@ -81,6 +84,7 @@ class Rollouts(Service):
         self,
         node: LocalNode,
         store: SetStore,
+        lease: SetLease,
         gateway: GatewayHost,
         scanner: Scanner[Task, tasks.Finding],
         histories: Histories,
@@ -88,6 +92,7 @@ class Rollouts(Service):
         self._node = node
         self._state = node.state
         self._store = store
+        self._lease = lease
         self._gateway = gateway
         self._scanner = scanner
         self._histories = histories
@@ -131,11 +136,10 @@ class Rollouts(Service):
     def _coordinated_sets(self, *states: str) -> list[tuple[str, MigrationSet]]:
         """Return the sets that are in one of these states, each with its application. The list is
         empty unless this node is the cluster's coordinator."""
-        every = self._store.of_app.items()
         matching = [
             (app, migration_set)
-            for app, sets in every
-            for migration_set in sets
+            for app, row in self._store.copy.rows.items()
+            for migration_set in row.sets
             if migration_set.state in states
         ]
         return matching if matching and self._node.coordinates() else []
@@ -149,7 +153,7 @@ class Rollouts(Service):
             one False the result must stay False. Databases were skipped in between, so the wave
             must not be recorded as done."""
             nonlocal given_up
-            stages = map(_stage, self._store.of_app.get(app, ()))
+            stages = map(_stage, self._store.copy.of(app))
             given_up = (
                 given_up or _stage(migration_set) not in stages or not self._node.coordinates()
             )
@@ -206,6 +210,7 @@ class Rollouts(Service):
                         errors=errors,
                         unreached=unreached,
                         final=final,
+                        protocol=self._state.versions.written,
                     )
                 )
                 log.info(
@@ -230,10 +235,15 @@ class Rollouts(Service):
     async def _announce(self, migration_set: MigrationSet) -> None:
         """Wait until the live nodes have the set, because one with an older set would reject a
         cancelled migration that was resumed. It could also apply a withdrawn migration after the
-        undo has checked that database, so an undo raises :class:`Rejected` if one lacks the set."""
+        undo has checked that database, so an undo raises :class:`Rejected` if one lacks the set.
+
+        The last wave and an undo also outlast the leases of the other nodes. Until then those could
+        wake a database without migrating it, or apply a withdrawn migration."""
         confirmed = await self._store.announce()
         if migration_set.state == "undoing" and self._node.live() - confirmed:
             raise Rejected("a live node does not know of the undo yet", "unavailable")
+        if migration_set.state == "undoing" or migration_set.wave == "rest":
+            await self._lease.settle()
 
     async def _due(self, app: str, migration_set: MigrationSet) -> Iterator[Record]:
         """Return the databases that the set's current wave has to migrate, or that its undo has to
@@ -262,7 +272,12 @@ class Rollouts(Service):
                 record for record in others if migration_set.needs_rollout(record.creation.name)
             ]
             return awake + await self._not_done(migration_set, slow_or_failed)
-        return await self._not_done(migration_set, records)
+        if migration_set.eager:
+            return await self._not_done(migration_set, records)
+        # A database that has woken during the waves may have a session, which passes no gate again.
+        failures = migration_set.failures
+        untried = [record for record in awake if record.creation.name not in failures]
+        return await self._not_done(migration_set, untried)
 
     async def _not_done(self, migration_set: MigrationSet, records: list[Record]) -> list[Record]:
         """Return the ``records`` of the databases that still have to be migrated, or restored by an
@@ -385,6 +400,7 @@ def _after_wave(
     errors: dict[str, Fault],
     unreached: dict[str, Fault],
     final: dict[str, tuple[str, int]],
+    protocol: int,
 ) -> MigrationSet:
     """Return ``migration_set`` with the results of a finished wave recorded, and advanced to its
     next wave unless the failures pause it.
@@ -396,6 +412,7 @@ def _after_wave(
     migration_set = changes.made_final(migration_set, final)
     if migration_set.state == "paused":
         return migration_set
-    if began.wave in ("awake", "rest"):  # These waves try all databases that have failed before.
+    if began.wave == "awake" or (began.wave == "rest" and began.eager):
+        # These waves try all databases that have failed before.
         migration_set = changes.without_failures(migration_set, began.final.keys() - final.keys())
-    return changes.advanced(migration_set)
+    return changes.advanced(migration_set, protocol)

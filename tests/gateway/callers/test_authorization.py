@@ -34,7 +34,7 @@ from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
-from runtime.gateway.routing.schema_gate import KnownSets
+from runtime.gateway.routing.known_sets import KnownSets
 from tests.common.sql import hrana
 from tests.gateway.gateway_world import endpoints
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster

@@ -22,6 +22,7 @@ from runtime.gateway.database.leases import WAIT_S, Leases
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.pool.storage import Storage
+from runtime.gateway.routing.known_sets import KnownSets
 from runtime.gateway.routing.limiter import (
     BACKLOG_WAIT_S,
     HALVING_LAG,
@@ -31,7 +32,6 @@ from runtime.gateway.routing.limiter import (
     WRITES_PER_CORE,
     Limiter,
 )
-from runtime.gateway.routing.schema_gate import KnownSets
 from tests.gateway.routing.slow_node import SlowNode
 
 BURST_S = BURST / SECOND

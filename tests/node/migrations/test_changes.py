@@ -46,15 +46,16 @@ def after(story: str) -> MigrationSet:
     ("story", "state", "target", "allowed"),
     [
         ("3 wave wave", "rolling", 1, 3),
-        ("3 wave wave wave", "done", 3, 3),
+        ("3 wave wave wave", "rolling", 3, 3),
+        ("3 wave wave wave wave", "done", 3, 3),
         ("3e wave wave wave", "rolling", 3, 3),
         ("3 wave fails", "paused", 1, 1),
-        ("3e wave wave wave fails", "paused", 1, 1),
         ("3f wave fails", "rolling", 1, 3),
         ("3 fails 3", "rolling", 1, 3),
         ("3 fails 4 undo", "undoing", 1, 1),
         # Programs depend on a schema that was released.
         ("3 waves fails", "done", 3, 3),
+        ("3e wave wave wave fails", "rolling", 3, 3),
         ("3 waves 3e fails", "rolling", 3, 3),
         ("3 waves 4 fails", "paused", 3, 3),
         ("3 waves 3", "done", 3, 3),
@@ -63,9 +64,11 @@ def after(story: str) -> MigrationSet:
         ("3 waves final resume", "rolling", 3, 3),
         ("3 waves final resume final", "rolling", 3, 3),
         ("3 waves resume", "done", 3, 3),
-        # A push must not release what an operator has paused before it has been through the waves.
-        ("3 waves pause", "paused", 1, 1),
-        ("3 waves pause 4", "rolling", 1, 4),
+        # Only an undo lowers the required schema (P83).
+        ("3 waves pause", "paused", 3, 1),
+        ("3e wave wave wave pause", "paused", 3, 1),
+        ("3 waves pause 4", "rolling", 3, 4),
+        ("3e wave wave wave 4", "rolling", 3, 4),
         ("3 waves pause resume", "rolling", 3, 3),
         # An undo that is repeated, as with --force, goes no further back.
         ("2 waves 3 waves undo waves undo waves", "undone", 2, 2),

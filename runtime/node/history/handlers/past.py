@@ -37,6 +37,7 @@ from runtime.common.machine import clock, lookup, randomness, threads, timeouts
 from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import PAGE, Identity, Named, Rejected, RowCounts
 from runtime.common.operations.history import NOW
+from runtime.common.operations.migrations import BEFORE_FORK, BeforeFork
 from runtime.node.history import errors, search
 from runtime.node.history.handlers.reconfiguration import restore
 from runtime.node.history.handlers.serving import Serving
@@ -274,8 +275,11 @@ class Past(Service):
                 "ttl must be from 1 s to 365 days, in seconds or as a duration such as 1h",
                 "bad-request",
             )
-        origin = Origin(record.incarnation, await self._position(record, arguments.at))
         app = record.creation.app
+        if arguments.at == NOW:
+            source = BeforeFork(app=app, name=record.creation.name, fork=arguments.name)
+            await self._node.call(BEFORE_FORK, source, request)
+        origin = Origin(record.incarnation, await self._position(record, arguments.at))
         sources = self._histories.members(record.incarnation)
         # Each node counts its own replicas, and this one may have none of them.
         room = await self._room.send(self._node.live() & {*sources}, record.incarnation)
