@@ -1,14 +1,15 @@
 """The sandbox process of a query across databases; see :mod:`runtime.sandbox.scan`.
 
 It first applies the migrations that a database's next statement would apply, and then discards
-them, so that the query sees the same schema as a client would.
+them, so that the query sees the same schema as a client would. If the real migration may store
+other rows, the database gets an error instead of a result.
 """
 
 from __future__ import annotations
 
 import sys
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 import apsw
 import msgspec
@@ -16,19 +17,23 @@ import msgspec
 from runtime.common.confinement.framing import receive, send
 from runtime.common.confinement.sql_limits import Limits
 from runtime.common.sql import lexer
-from runtime.common.sql.messages import Form, Statement, encode
+from runtime.common.sql.messages import BEHIND, Form, Statement, encode
 from runtime.common.tasks.fleet import Query, QueryFinding
 from runtime.sandbox import scan as sandbox
-from runtime.sandbox.migrations.connection import MigratingConnection
+from runtime.sandbox.migrations.provisional import ProvisionalConnection, Varies
 from runtime.sandbox.migrations.standing import Schema
 from runtime.sandbox.session.effects import from_json
 from runtime.sandbox.session.errors import Failed, NeedsLock
 
 _Schemas = dict[tuple[str, ...], Schema]
 """The cache of expected schemas (``Migrator.schemas``) that all databases of one query share."""
+_MIGRATE_FIRST: Final = (
+    "run this query on that database alone, which migrates it, or migrate all databases with "
+    "`torpor migrate push --eager`"
+)
 
 
-class _Connection(MigratingConnection):
+class _Connection(ProvisionalConnection):
     """A connection that also knows where the columns of a result come from."""
 
     _origins: tuple[tuple[Any, ...], ...] = ()
@@ -68,7 +73,13 @@ def _run(
     if query.schema:
         migrator = connection.migrator()
         migrator.schemas = schemas
-        migrator.apply(query.plan, query.schema, database)
+        try:
+            connection.apply_pending(migrator, query.schema, database)
+        except Varies as cause:
+            detail = f"its rows are not known yet, because a pending migration {cause}"
+            raise Failed(BEHIND, f"{detail}: {_MIGRATE_FIRST}") from None
+        except Failed as error:
+            raise _with_advice(error) from None
     connection.read_only = True
     try:
         finding.result = _result(connection, parts[0][0], query)
@@ -105,7 +116,12 @@ def _explained(error: Failed, seconds: float) -> Failed:
         return Failed("too-large", detail, limit="result")
     if error.failure.type == "query-timeout":
         return Failed(error.failure.type, f"the query takes longer than its timeout, {seconds:g} s")
-    return error
+    return _with_advice(error)
+
+
+def _with_advice(error: Failed) -> Failed:
+    """Add what to do if a statement has read a table whose rows are not known yet."""
+    return Failed(BEHIND, f"{error}: {_MIGRATE_FIRST}") if error.failure.type == BEHIND else error
 
 
 def main(bounds: Limits) -> None:
@@ -120,7 +136,7 @@ def main(bounds: Limits) -> None:
             send(channel, encode(QueryFinding()))
         else:
             assert query is not None
-            connection = _Connection(sandbox.receive_files(channel), bounds)
+            connection = _Connection(sandbox.receive_files(channel), bounds, query.plan)
             work = partial(_run, query, schemas, connection, decoded)
             send(channel, encode(sandbox.examine(connection, query.seconds, QueryFinding, work)))
 

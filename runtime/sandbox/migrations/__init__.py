@@ -3,7 +3,7 @@
 - ``standing`` decides which migrations a database has, by Torpor's record and by ``tool_tables``.
   ``migrator`` applies the others. Start with these.
 - ``connection`` is the subclass of a session's connection that can run the migrator.
-- ``pending`` applies them only for the reads of a hibernating database.
+- ``provisional`` applies them only for a reader, as ``pending`` does for a hibernating database.
 - ``rehearsal`` is the program that tries migrations on databases without changing them.
 - ``folders`` parses the folders of files that migration tools write.
 """

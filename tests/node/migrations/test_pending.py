@@ -195,6 +195,17 @@ def test_migration_that_copies_the_times_of_its_tool_needs_a_wake(tmp_path: Path
     assert ran(file, plan) == 2
 
 
+def test_trigger_on_the_table_of_a_tool_needs_a_wake(tmp_path: Path) -> None:
+    file = tmp_path / "db.sqlite"
+    ran(file, of("goose"), 1)
+    script(
+        file,
+        "CREATE TABLE log (at); CREATE TRIGGER logs AFTER INSERT ON goose_db_version "
+        "BEGIN INSERT INTO log VALUES (new.tstamp); END",
+    )
+    assert Sleeper(file).read(of("goose"), "SELECT * FROM log").behind
+
+
 @pytest.mark.parametrize(
     "sql",
     [
@@ -207,6 +218,7 @@ def test_migration_that_copies_the_times_of_its_tool_needs_a_wake(tmp_path: Path
             "CREATE TRIGGER stamp AFTER UPDATE OF email ON users BEGIN UPDATE users SET age = "
             "julianday('now') WHERE id = new.id; END; UPDATE users SET email = 'a' WHERE id = 1"
         ),
+        f"INSERT INTO orders (id) VALUES ({2**63 - 1}); INSERT INTO orders (cents) VALUES (1)",
         f"CREATE TABLE sums AS {COUNTER.format(2_000_000)} SELECT sum(i) FROM n",
         "UPDATE users SET age = 1 WHERE id = 1;" * pending.STEPS,
         f"CREATE TABLE large AS SELECT zeroblob({pending.WRITTEN_BYTES})",

@@ -1,0 +1,98 @@
+"""What readers see of pending migrations, and which squashes are accepted, on one real node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from attrs import frozen
+
+from tests.cli.command import answer, torpor
+from tests.launcher import APP, Node, blocking, blocking_cluster
+from tests.waits import until
+from torpor import Admin, Client, Database
+
+pytestmark = [pytest.mark.real]
+
+CODES = "CREATE TABLE codes (id INTEGER PRIMARY KEY, code); INSERT INTO codes VALUES (1, 'a');"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with blocking_cluster(tmp_path_factory.mktemp("one"), 1, hibernation_timeout="1h") as nodes:
+        yield nodes[0]
+
+
+@frozen
+class Tenants:
+    """The databases of one migration set, whose folder is in the format of goose."""
+
+    node: Node
+    client: Client
+    admin: Admin
+    folder: Path
+
+    @property
+    def match(self) -> str:
+        return f"{self.folder.name}-*"
+
+    def write(self, *scripts: str) -> None:
+        for file in self.folder.glob("*.sql"):
+            file.unlink()
+        for number, sql in enumerate(scripts, 1):
+            (self.folder / f"{number}_step.sql").write_text(f"-- +goose Up\n{sql}")
+
+    def command(self, command: str, *options: str) -> tuple[str, ...]:
+        return "migrate", command, str(self.folder), "--match", f"{APP}/{self.match}", *options
+
+    def push(self, *scripts: str, options: tuple[str, ...] = ()) -> None:
+        self.write(*scripts)
+        blocking(answer, self.node, *self.command("push", *options))
+        until(lambda: self.admin.list_migrations(self.match)[0].state == "done")
+
+    def sleeper(self, migration: str, rows: str = "DELETE FROM codes WHERE id > 1") -> Database:
+        """Return a hibernating database that has these rows, and lacks the migration. The first
+        waves of a rollout wake databases, so it is forked afterwards."""
+        self.push(CODES)
+        first = self.client.database(f"{self.folder.name}-first")
+        first.create()
+        first.execute(rows)
+        before = first.position()
+        self.push(CODES, migration)
+        first.fork(f"{self.folder.name}-sleeper", at=before)
+        return self.client.database(f"{self.folder.name}-sleeper")
+
+
+@pytest.fixture
+def tenants(node: Node, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenants]:
+    with Client(APP, [node.gateway], node.key) as client, Admin([node.gateway], node.key) as admin:
+        yield Tenants(node, client, admin, tmp_path_factory.mktemp("set"))
+
+
+@pytest.mark.parametrize(
+    ("value", "cause"), [("hex(randomblob(8))", "calls randomblob()"), ("date()", "the clock")]
+)
+def test_query_across_databases_names_one_whose_pending_migration_varies(
+    tenants: Tenants, value: str, cause: str
+) -> None:
+    sleeper = tenants.sleeper(f"UPDATE codes SET code = {value}")
+    sql = "SELECT code FROM codes"
+    first, second = tenants.client.query_all(sql, match=tenants.match)
+    assert not first.error
+    assert cause in second.error
+    assert "push --eager" in second.error
+    assert blocking(torpor, tenants.node, "sql", "--match", f"{APP}/{tenants.match}", sql)[0] == 1
+    stored = sleeper.query(sql).scalar()
+    _, second = tenants.client.query_all(sql, match=tenants.match)
+    assert second.rows.scalar() == stored
+
+
+def test_query_across_databases_has_no_budget_and_may_vary_itself(tenants: Tenants) -> None:
+    tenants.sleeper("CREATE TABLE large AS SELECT zeroblob(5000000) AS bytes")
+    sql = "SELECT length(bytes), typeof(random()), length(randomblob(3)), date() > '2' FROM large"
+    _, sleeper = tenants.client.query_all(sql, match=tenants.match)
+    assert sleeper.rows.rows == ((5_000_000, "integer", 3, 1),)
+    _, sleeper = tenants.client.query_all("SELECT * FROM goose_db_version", match=tenants.match)
+    assert "known only after the migration: run this query" in sleeper.error
+    assert not tenants.node.rqliteds(f"{APP}_{sleeper.database}")
