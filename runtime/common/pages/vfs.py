@@ -38,6 +38,9 @@ class File:
 
     clock_reads = 0
     """If this is the main database of a connection, how often its SQL has read the clock."""
+    clock_ms: int | None = None
+    """If this is set for the main database of a connection, the time that its SQL always reads, in
+    milliseconds since the beginning of the Julian days."""
 
     def xLock(self, level: int) -> None:
         pass
@@ -201,7 +204,7 @@ class _Vfs(apsw.VFS):
 
     def xCurrentTimeInt64(self) -> int:
         self._main.clock_reads += 1
-        return super().xCurrentTimeInt64()
+        return self._main.clock_ms or super().xCurrentTimeInt64()
 
     def xOpen(self, name: Any, flags: list[int]) -> Any:
         file = TemporaryFile(self._scratch) if self._is_main_open else self._main

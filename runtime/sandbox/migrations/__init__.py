@@ -5,5 +5,6 @@
 - ``connection`` is the subclass of a session's connection that can run the migrator.
 - ``provisional`` applies them only for a reader, as ``pending`` does for a hibernating database.
 - ``rehearsal`` is the program that tries migrations on databases without changing them.
+  ``squash`` compares a squash with the migrations that it replaces.
 - ``folders`` parses the folders of files that migration tools write.
 """

@@ -89,7 +89,7 @@ class Migrator:
 
     def schema(self, plan: Plan) -> Schema:
         with _errors_prefixed(""):
-            return schema_of(self._db, plan)
+            return schema_of(self._db, tool_tables.names(plan))
 
     def expected(self, plan: Plan, names: Sequence[str]) -> Schema:
         """Return the schema that an empty database has after the plan's migrations with these

@@ -22,7 +22,7 @@ from runtime.common.sql.plans import LARGEST, Plan
 from runtime.common.tasks.migrations import Finding, Folder, Parsed, Task
 from runtime.sandbox import scan as sandbox
 from runtime.sandbox.inner import cost
-from runtime.sandbox.migrations import folders
+from runtime.sandbox.migrations import folders, squash
 from runtime.sandbox.migrations.connection import MigratingConnection
 from runtime.sandbox.migrations.migrator import Migrator
 from runtime.sandbox.migrations.standing import Schema, differences
@@ -59,6 +59,8 @@ class Rehearsal:
                 finding.changed_bytes = sum(map(cost, connection.file.edits()))
             elif self._task.runs:
                 self._rehearse_new(migrator)
+                if replaced := self._task.replaced:
+                    squash.check(self._task.plan, replaced, self._limits, connection.deadline)
 
         finding = sandbox.examine(connection, self._task.seconds, Finding, work)
         finding.seconds = time.monotonic() - began

@@ -18,6 +18,9 @@ from attrs import frozen
 from runtime.common.sql import lexer
 from runtime.common.sql.plans import Migration, Plan
 
+DJANGO: Final = "django_migrations"
+"""Django's table. Torpor does not write it, because Django's migrations add their own rows."""
+
 
 @frozen
 class _Format:

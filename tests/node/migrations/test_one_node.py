@@ -96,3 +96,15 @@ def test_query_across_databases_has_no_budget_and_may_vary_itself(tenants: Tenan
     _, sleeper = tenants.client.query_all("SELECT * FROM goose_db_version", match=tenants.match)
     assert "known only after the migration: run this query" in sleeper.error
     assert not tenants.node.rqliteds(f"{APP}_{sleeper.database}")
+
+
+def test_squash_with_another_row_is_rejected(tenants: Tenants) -> None:
+    column = "ALTER TABLE codes ADD COLUMN uses;"
+    tenants.push(CODES, column)
+    tenants.write(f"{CODES} {column} INSERT INTO codes VALUES (2, 'b', 0)")
+    for command in ("check", "push"):
+        arguments = tenants.command(command, "--baseline", "1_step")
+        code, output = blocking(torpor, tenants.node, *arguments)
+        assert code == 1
+        assert "has 2 instead of 1 rows in codes" in " ".join(output.split())
+    tenants.push(CODES + column, options=("--baseline", "1_step"))
