@@ -9,9 +9,9 @@ import msgspec
 
 from runtime.common.confinement.sql_limits import Limits
 from runtime.sandbox.migrations.connection import MigratingConnection
-from runtime.sandbox.migrations.pending import PendingMigrations
+from runtime.sandbox.migrations.pending import attempt
 from runtime.sandbox.session import process
 
 if __name__ == "__main__":
     limits = msgspec.json.decode(sys.argv[1], type=Limits)
-    sys.exit(process.main(limits, MigratingConnection, PendingMigrations(limits).show))
+    sys.exit(process.main(limits, MigratingConnection, attempt))

@@ -19,7 +19,7 @@ from runtime.gateway.pool.processes import Processes
 from runtime.node.scans.scanner import ScanSandbox
 from runtime.sandbox.migrations import rehearsal
 from runtime.sandbox.migrations.connection import MigratingConnection
-from runtime.sandbox.migrations.pending import PendingMigrations
+from runtime.sandbox.migrations.pending import attempt
 from runtime.sandbox.session.runner import Runner
 
 
@@ -34,7 +34,6 @@ class SqlSandbox:
         self.idle_timer = None
         self.stopped = False
         self._limits = limits
-        self._pending = PendingMigrations(limits)
         self._runner: Runner | None = None
         self._job: SandboxJob | None = None
         self._past: list[int] = []
@@ -65,7 +64,7 @@ class SqlSandbox:
             self._past = [*map(os.dup, files)]
             return
         connection = MigratingConnection([*map(os.dup, files)], self._limits)
-        self._runner = Runner(connection, self._limits, self._stage, None, self._pending.show)
+        self._runner = Runner(connection, self._limits, self._stage, None, attempt)
 
     async def answer(self, _limit: int, _within: float) -> bytes:
         await asyncio.sleep(0.0002)

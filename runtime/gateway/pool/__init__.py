@@ -7,5 +7,6 @@ Start with ``sandboxes``, which gives each job a process.
 - ``budgets`` limits the CPU time, memory and temporary files of all sandboxes of one database, and
   grants page caches.
 - ``stages`` keeps the edits of a large transaction, and ``storage`` enforces the quotas.
+- ``attempts`` lets the readers of a hibernating database share one run of its pending migrations.
 - ``files`` starts the sandboxes of imports and exports.
 """

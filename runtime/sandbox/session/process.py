@@ -23,7 +23,7 @@ from runtime.common.pages.layout import Edits
 from runtime.common.pages.wal_view import FilesReplaced
 from runtime.common.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sandbox.session.connection import Connection
-from runtime.sandbox.session.runner import Runner, ShowMigrated
+from runtime.sandbox.session.runner import Attempt, Runner
 
 _FILES: Final = 3
 _GROWTH_KIB: Final = 16 << 10
@@ -33,6 +33,10 @@ _STUCK_S: Final = 0.05
 """A timer kills the sandbox if a group of reads that should be short (:attr:`SandboxJob.quick`)
 takes this many seconds of CPU time. The usual deadline does not suffice, because SQLite cannot be
 interrupted within one instruction, such as matching a regular expression."""
+_ATTEMPT_S: Final = 0.25
+"""The same timer ends an attempt at pending migrations (:attr:`SandboxJob.migration`) after this
+many seconds of CPU time, which is about what a wake takes. Members may reach different verdicts,
+but a wake is always right."""
 _WARM_UP: Final = (
     Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
     Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
@@ -47,12 +51,12 @@ class _Sandbox:
         channel: socket.socket,
         limits: Limits,
         connect: type[Connection],
-        show_migrated: ShowMigrated,
+        attempt: Attempt,
     ) -> None:
         self._channel = channel
         self._limits = limits
         self._connect = connect
-        self._show_migrated = show_migrated
+        self._attempt = attempt
         self._runner: Runner | None = None
         self._largest_kib = _peak_kib() + _GROWTH_KIB
 
@@ -64,10 +68,11 @@ class _Sandbox:
                     self._runner.reset()
             elif (job := _decode(message)).requests:
                 began = time.thread_time()
-                if job.quick:
-                    signal.setitimer(signal.ITIMER_PROF, _STUCK_S)
+                limit_s = _ATTEMPT_S if job.migration else _STUCK_S if job.quick else 0
+                if limit_s:
+                    signal.setitimer(signal.ITIMER_PROF, limit_s)
                 reply = self._run(job)
-                if job.quick:
+                if limit_s:
                     signal.setitimer(signal.ITIMER_PROF, 0)
                 reply.cpu_s = time.thread_time() - began
                 reply.grown = _peak_kib() > self._largest_kib
@@ -90,7 +95,7 @@ class _Sandbox:
                     self._limits,
                     self._send_stage,
                     self._request_cache,
-                    self._show_migrated,
+                    self._attempt,
                 )
             try:
                 return self._runner.run(job, self._request_files("past") if job.past else ())
@@ -130,7 +135,7 @@ def _warm_up(limits: Limits, connect: type[Connection]) -> None:
 
 
 def _serve(
-    channel: socket.socket, limits: Limits, connect: type[Connection], show_migrated: ShowMigrated
+    channel: socket.socket, limits: Limits, connect: type[Connection], attempt: Attempt
 ) -> None:
     # Seed SQLite's generator while /dev/urandom can still be opened. Otherwise it would have its
     # parent's state, or the time as its seed, and randomblob() could be guessed.
@@ -138,16 +143,14 @@ def _serve(
     apsw.randomness(1)
     confine(Allowance.for_sql(limits))
     _warm_up(limits, connect)
-    _Sandbox(channel, limits, connect, show_migrated).serve()
+    _Sandbox(channel, limits, connect, attempt).serve()
 
 
-def main(limits: Limits, connect: type[Connection], show_migrated: ShowMigrated) -> int:
+def main(limits: Limits, connect: type[Connection], attempt: Attempt) -> int:
     """Run the fork server, whose children are the sandboxes and open databases with the class
     ``connect``. It warms up and compiles the seccomp filter before it forks, so that the children
     inherit that work."""
     _warm_up(limits, connect)
     if seccomp.available():
         seccomp.compiled(WITHOUT_PATHS)
-    return fork_server.main(
-        partial(_serve, limits=limits, connect=connect, show_migrated=show_migrated)
-    )
+    return fork_server.main(partial(_serve, limits=limits, connect=connect, attempt=attempt))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from attrs import frozen
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, blocking, blocking_cluster
 from tests.waits import until
-from torpor import Admin, Client, Database
+from torpor import Admin, Client, Database, TorporError
 
 pytestmark = [pytest.mark.real]
 
@@ -96,6 +97,21 @@ def test_query_across_databases_has_no_budget_and_may_vary_itself(tenants: Tenan
     _, sleeper = tenants.client.query_all("SELECT * FROM goose_db_version", match=tenants.match)
     assert "known only after the migration: run this query" in sleeper.error
     assert not tenants.node.rqliteds(f"{APP}_{sleeper.database}")
+
+
+def test_impatient_client_gets_rows_although_one_instruction_of_the_migration_is_slow(
+    tenants: Tenants,
+) -> None:
+    slow = "UPDATE codes SET code = 'checked' WHERE code NOT REGEXP '(a+)+b'"
+    sleeper = tenants.sleeper(slow, rows=f"UPDATE codes SET code = '{'a' * 25}'")
+
+    def read() -> str | None:
+        with suppress(TorporError):
+            return sleeper.query("SELECT code FROM codes", timeout=0.2).scalar()
+        return None
+
+    assert until(read) == "checked"
+    assert tenants.node.rqliteds(f"{APP}_{sleeper.name}")
 
 
 def test_squash_with_another_row_is_rejected(tenants: Tenants) -> None:

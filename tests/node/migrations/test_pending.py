@@ -14,22 +14,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from runtime.common.sql import lexer
 from runtime.common.sql.messages import (
     Outcome,
-    Progress,
     Reply,
     Request,
     SandboxJob,
     State,
-    Statement,
     decode,
     encode,
 )
 from runtime.common.sql.plans import Plan
 from runtime.sandbox.migrations import pending
 from runtime.sandbox.migrations.connection import MigratingConnection
-from runtime.sandbox.migrations.pending import PendingMigrations
 from runtime.sandbox.session.runner import Runner
 from tests.common.pages.replica import LIMITS, request, rows_of
 from tests.node.migrations.sandbox import DATABASE, TOOLS, migrate, numbered, of, ran, script
@@ -49,7 +45,6 @@ REBUILD = """
     DROP TABLE users;
     ALTER TABLE new_users RENAME TO users;
 """
-COUNTER = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {})"
 
 
 class Sleeper:
@@ -57,14 +52,17 @@ class Sleeper:
 
     def __init__(self, file: Path) -> None:
         self._file = file
-        self._pending = PendingMigrations(LIMITS)
 
     def run(self, plan: Plan, read: Request) -> Reply:
         read = replace(read, schema=(plan.last, plan.digest(plan.last)))
-        job = SandboxJob("", [read], migration=encode(plan.statement(plan.last, DATABASE)))
+        migration = encode(plan.statement(plan.last, DATABASE))
+        attempted = self._reply(SandboxJob("", [request()], migration=migration))
+        return self._reply(SandboxJob("", [read], migrated=attempted.migrated))
+
+    def _reply(self, job: SandboxJob) -> Reply:
         before = self._file.read_bytes()
         connection = MigratingConnection([os.open(self._file, os.O_RDWR)], LIMITS)
-        with closing(Runner(connection, LIMITS, pytest.fail, None, self._pending.show)) as runner:  # pyright: ignore[reportArgumentType]
+        with closing(Runner(connection, LIMITS, pytest.fail, None, pending.attempt)) as runner:  # pyright: ignore[reportArgumentType]
             reply = runner.run(decode(encode(job), SandboxJob))
         assert (self._file.read_bytes(), reply.changes) == (before, None)
         return reply
@@ -219,13 +217,11 @@ def test_trigger_on_the_table_of_a_tool_needs_a_wake(tmp_path: Path) -> None:
             "julianday('now') WHERE id = new.id; END; UPDATE users SET email = 'a' WHERE id = 1"
         ),
         f"INSERT INTO orders (id) VALUES ({2**63 - 1}); INSERT INTO orders (cents) VALUES (1)",
-        f"CREATE TABLE sums AS {COUNTER.format(2_000_000)} SELECT sum(i) FROM n",
-        "UPDATE users SET age = 1 WHERE id = 1;" * pending.STEPS,
         f"CREATE TABLE large AS SELECT zeroblob({pending.WRITTEN_BYTES})",
     ],
     ids=lambda sql: sql[:60],
 )
-def test_migration_needs_a_wake_if_its_result_varies_or_it_exceeds_the_budget(
+def test_migration_needs_a_wake_if_its_result_varies_or_it_writes_too_much(
     file: Path, sql: str
 ) -> None:
     plan = numbered(TABLES, sql)
@@ -246,24 +242,6 @@ def test_read_may_use_the_clock_and_randomness_and_a_migration_may_declare_them(
     assert rows_of(Sleeper(file).run(plan, request(sql))) == [(0, "integer", 1)]
 
 
-def test_reads_share_one_attempt_until_the_migrations_or_the_rows_change(
-    file: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    attempts: list[object] = []
-    apply = pending._Attempt.apply
-    monkeypatch.setattr(pending._Attempt, "apply", lambda *it: attempts.append(it) or apply(*it))
-    sleeper = Sleeper(file)
-    read = request("SELECT added, count(*) FROM users")
-    free, paid = (numbered(TABLES, REBUILD.format(f"DEFAULT {n}")) for n in (0, 1))
-    assert [rows_of(sleeper.run(free, read)) for _ in range(3)] == [[(0, 300)]] * 3
-    assert len(attempts) == 1
-    assert rows_of(sleeper.run(paid, read)) == [(1, 300)]
-    script(file, "DELETE FROM users WHERE id = 3")
-    assert rows_of(sleeper.run(paid, read)) == [(1, 299)]
-    failing = numbered(TABLES, "DROP TABLE missing")
-    assert sleeper.run(failing, read).outcomes[0].behind
-
-
 def test_limits_and_pragmas_of_the_reader_do_not_apply_to_the_migration(file: Path) -> None:
     plan = numbered(TABLES, "UPDATE users SET age = email LIKE '%X'")
     state = State({"case_sensitive_like": "ON", "query_only": "ON"})
@@ -277,16 +255,3 @@ def test_reader_cannot_write_to_the_migrated_pages(file: Path) -> None:
     error = Sleeper(file).run(plan, write).outcomes[0].error
     assert error is not None
     assert error.type == "forbidden"
-
-
-@pytest.mark.parametrize(
-    "read",
-    [
-        Request([Statement("", lexer.PAGES, [Progress(None)])], seconds=60),
-        replace(request("DELETE FROM log"), dry_run=True),
-    ],
-    ids=["local copy", "dry run"],
-)
-def test_local_copy_and_dry_run_get_no_migrated_pages(file: Path, read: Request) -> None:
-    plan = numbered(TABLES, "CREATE TABLE log (text)")
-    assert Sleeper(file).run(plan, read).outcomes[0].behind

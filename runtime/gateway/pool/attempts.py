@@ -1,0 +1,101 @@
+"""Reads a hibernating database as it will be after its pending migrations.
+
+A sandbox applies those in an *attempt* (:mod:`runtime.sandbox.migrations.pending`), which is a job
+of its own and belongs to no client. So all readers of a database share one attempt, and a client
+that times out finds its result at the next read.
+
+See ``specs/design/migrations.md#reads-without-a-wake``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from typing import Final
+
+from attrs import define, field
+
+from runtime.common.machine import clock
+from runtime.common.requests.calls import Call
+from runtime.common.requests.problems import ApiError
+from runtime.common.requests.shares import Tenant
+from runtime.common.sql import lexer
+from runtime.common.sql.messages import Reply, Request, SandboxJob, verb_of
+from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, Source, seconds_until
+
+KEPT_S: Final = 30.0
+"""How long a worker keeps the result of an attempt, because one page of an application makes many
+reads."""
+KEPT_BYTES: Final = 64 << 20
+"""The most bytes of results that a worker keeps. The oldest go first."""
+_TIMEOUT_S: Final = 30.0
+"""The timeout of an attempt. Its limit of CPU time ends it much earlier, unless it gets no CPU."""
+
+_Key = tuple[str, bytes]
+"""The :attr:`Source.name` of an attempt, and the SHA-256 of its :attr:`SandboxJob.migration`."""
+
+
+@define(eq=False)
+class Attempts:
+    """The running attempts of one worker, and the results of its recent ones."""
+
+    _sandboxes: Sandboxes
+    _running: dict[_Key, asyncio.Task[bytes]] = field(factory=dict[_Key, asyncio.Task[bytes]])
+    _kept: dict[_Key, bytes] = field(factory=dict[_Key, bytes])
+    _kept_bytes: int = 0
+
+    async def read(
+        self, call: Call, request: Request, source: Source, migration: bytes, max_size: int
+    ) -> Reply:
+        """Do :meth:`Sandboxes.read`. If the database lacks the request's schema, read it with the
+        pages that ``migration`` writes. The outcome is still ``behind`` if that needs a wake. For
+        ``migration`` and ``max_size``, see :class:`SandboxJob`."""
+        # A local copy and the preview of a dry run need the stored pages.
+        if not migration or request.dry_run or lexer.PAGES in map(verb_of, request.statements):
+            return await self._sandboxes.read(call, request, source)
+        key = source.name, hashlib.sha256(migration).digest()
+        migrated = self._kept.get(key)
+        if migrated is None:
+            reply = await self._sandboxes.read(call, request, source)
+            if not reply.outcomes[0].behind:
+                return reply
+            if key not in self._kept and key not in self._running:
+                attempt = self._attempt((call.app, request.database), source, migration)
+                self._running[key] = asyncio.create_task(attempt)
+                self._running[key].add_done_callback(lambda _: self._ended(key))
+            migrated = await self._result(call, key)
+        return await self._sandboxes.read(
+            call, request, source, migrated=migrated, max_size=max_size
+        )
+
+    async def _result(self, call: Call, key: _Key) -> bytes:
+        """Return :attr:`Reply.migrated` of an attempt that is kept or running."""
+        if key in self._kept:
+            return self._kept[key]
+        task = self._running[key]
+        await asyncio.wait((task,), timeout=seconds_until(call.deadline))
+        if not task.done():
+            raise ApiError("query-timeout", call.too_late)
+        return task.result()
+
+    async def _attempt(self, tenant: Tenant, source: Source, migration: bytes) -> bytes:
+        job = SandboxJob(source.name, [Request([], seconds=_TIMEOUT_S)], migration=migration)
+        deadline = clock.monotonic() + _TIMEOUT_S
+        try:
+            return (await self._sandboxes.run(tenant, source, job, (), deadline)).migrated
+        except Crashed:  # This is how an attempt ends that has used up its CPU time.
+            return b""
+
+    def _ended(self, key: _Key) -> None:
+        task = self._running.pop(key)
+        if task.cancelled() or task.exception() is not None:
+            return
+        self._kept[key] = task.result()
+        self._kept_bytes += len(task.result())
+        asyncio.get_running_loop().call_later(KEPT_S, self._discard, key)
+        while self._kept_bytes > KEPT_BYTES:
+            self._discard(next(iter(self._kept)))
+
+    def _discard(self, key: _Key) -> None:
+        if key in self._kept:
+            self._kept_bytes -= len(self._kept.pop(key))
