@@ -32,9 +32,7 @@ def _target_that_a_pause_lowers(migration_set: MigrationSet) -> int:
 
 ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "no lease": replaced(known_sets.SetLease, "require", _returning(None)),
-    "shown before it has settled": replaced(
-        known_sets.SetLease, "has_settled", _returning(True)
-    ),
+    "shown before it has settled": replaced(known_sets.SetLease, "has_settled", _returning(True)),
     "leases are not outlasted": replaced(lease, "OUTLAST_S", 0.0),
     "first set without all nodes": replaced(SetStore, "_announce_to_all", _returning(None)),
     "no file": replaced(SetStore, "_save", _returning(True)),

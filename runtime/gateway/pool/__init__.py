@@ -8,5 +8,6 @@ Start with ``sandboxes``, which gives each job a process.
   grants page caches.
 - ``stages`` keeps the edits of a large transaction, and ``storage`` enforces the quotas.
 - ``attempts`` lets the readers of a hibernating database share one run of its pending migrations.
+- ``shared_tasks`` lets several calls wait for one task.
 - ``files`` starts the sandboxes of imports and exports.
 """

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from functools import partial
 from typing import Final
 
 from attrs import define, field
@@ -21,7 +22,8 @@ from runtime.common.requests.problems import ApiError
 from runtime.common.requests.shares import Tenant
 from runtime.common.sql import lexer
 from runtime.common.sql.messages import Reply, Request, SandboxJob, verb_of
-from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, Source, seconds_until
+from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, Source
+from runtime.gateway.pool.shared_tasks import SharedTasks, result_of
 
 KEPT_S: Final = 30.0
 """How long a worker keeps the result of an attempt, because one page of an application makes many
@@ -40,7 +42,7 @@ class Attempts:
     """The running attempts of one worker, and the results of its recent ones."""
 
     _sandboxes: Sandboxes
-    _running: dict[_Key, asyncio.Task[bytes]] = field(factory=dict[_Key, asyncio.Task[bytes]])
+    _running: SharedTasks[bytes] = field(factory=SharedTasks[bytes])
     _kept: dict[_Key, bytes] = field(factory=dict[_Key, bytes])
     _kept_bytes: int = 0
 
@@ -59,42 +61,29 @@ class Attempts:
             reply = await self._sandboxes.read(call, request, source)
             if not reply.outcomes[0].behind:
                 return reply
-            if key not in self._kept and key not in self._running:
-                attempt = self._attempt((call.app, request.database), source, migration)
-                self._running[key] = asyncio.create_task(attempt)
-                self._running[key].add_done_callback(lambda _: self._ended(key))
-            migrated = await self._result(call, key)
+            attempt = partial(self._attempt, key, (call.app, request.database), source, migration)
+            too_late = ApiError("query-timeout", call.too_late)
+            migrated = await result_of(self._running.start(key, attempt), call, too_late)
         return await self._sandboxes.read(
             call, request, source, migrated=migrated, max_size=max_size
         )
 
-    async def _result(self, call: Call, key: _Key) -> bytes:
-        """Return :attr:`Reply.migrated` of an attempt that is kept or running."""
-        if key in self._kept:
+    async def _attempt(self, key: _Key, tenant: Tenant, source: Source, migration: bytes) -> bytes:
+        """Return :attr:`Reply.migrated` of an attempt, and keep it."""
+        if key in self._kept:  # Another attempt has ended while this reader's first read ran.
             return self._kept[key]
-        task = self._running[key]
-        await asyncio.wait((task,), timeout=seconds_until(call.deadline))
-        if not task.done():
-            raise ApiError("query-timeout", call.too_late)
-        return task.result()
-
-    async def _attempt(self, tenant: Tenant, source: Source, migration: bytes) -> bytes:
         job = SandboxJob(source.name, [Request([], seconds=_TIMEOUT_S)], migration=migration)
         deadline = clock.monotonic() + _TIMEOUT_S
         try:
-            return (await self._sandboxes.run(tenant, source, job, (), deadline)).migrated
+            migrated = (await self._sandboxes.run(tenant, source, job, (), deadline)).migrated
         except Crashed:  # This is how an attempt ends that has used up its CPU time.
-            return b""
-
-    def _ended(self, key: _Key) -> None:
-        task = self._running.pop(key)
-        if task.cancelled() or task.exception() is not None:
-            return
-        self._kept[key] = task.result()
-        self._kept_bytes += len(task.result())
+            migrated = b""
+        self._kept[key] = migrated
+        self._kept_bytes += len(migrated)
         asyncio.get_running_loop().call_later(KEPT_S, self._discard, key)
         while self._kept_bytes > KEPT_BYTES:
             self._discard(next(iter(self._kept)))
+        return migrated
 
     def _discard(self, key: _Key) -> None:
         if key in self._kept:

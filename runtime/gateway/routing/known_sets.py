@@ -8,11 +8,9 @@ come. So the calls of a busy node never wait, and an idle node sends nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Final
 
 import msgspec
-from attrs import evolve
 
 from protocol.limits import SECOND
 from runtime.common.channel.frames import MigrationSets
@@ -23,44 +21,12 @@ from runtime.common.requests.calls import Call, Caller
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql import sets
 from runtime.common.sql.sets import MigrationSet
-from runtime.gateway.pool.sandboxes import seconds_until
+from runtime.gateway.pool.shared_tasks import SharedTasks, result_of
 from runtime.gateway.routing.queues import Queues
 
 _RENEWAL_US: Final = round(LEASE_S * SECOND / 2)
 """A call requests the next lease if the current one has fewer microseconds left than this."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
-
-
-class SharedTasks[T]:
-    """Runs one task for all the calls that need it. It goes on even if they time out."""
-
-    def __init__(self) -> None:
-        self._running: dict[Hashable, asyncio.Task[T]] = {}
-
-    def start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
-        """Return the task that is running under ``key``, or else a new one for ``work``."""
-        task = self._running.get(key)
-        if task is None or task.done():
-            task = self._running[key] = asyncio.create_task(self._run(key, work))
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())
-        return task
-
-    async def _run(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        try:
-            return await work()
-        finally:
-            del self._running[key]
-
-
-async def result_of[T](task: asyncio.Task[T], call: Call, too_late: ApiError) -> T:
-    """Wait for a shared task until the call's deadline. Raises :class:`ApiError`."""
-    await asyncio.wait((task,), timeout=seconds_until(call.deadline))
-    if not task.done():
-        raise too_late
-    if isinstance(problem := task.exception(), ApiError):
-        # Any doubt concerns the task. The client's own statement has not run.
-        raise evolve(problem, may_have_committed=False)
-    return task.result()
 
 
 async def operate(

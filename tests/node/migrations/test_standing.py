@@ -129,9 +129,13 @@ def test_database_that_is_ahead_of_the_sets_baseline_is_not_migrated(
 @pytest.mark.parametrize("baseline", ["none", "0001_init"])
 async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, file: Path) -> None:
     async def check_import(of_set: MigrationSet) -> None:
-        store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
+        store: Any = SimpleNamespace(
+            load=trio.lowlevel.checkpoint, copy=SimpleNamespace(of=lambda _: (of_set,))
+        )
         scans: Any = SimpleNamespace(of_file=in_this_process)
-        migrations = Migrations(cast("Any", None), store, cast("Any", None), scans, 60)
+        migrations = Migrations(
+            cast("Any", None), store, cast("Any", None), cast("Any", None), scans, 60
+        )
         arguments = CheckImport(app="shop", name="t-1", file=str(file))
         await migrations.check_import(arguments, Request(OPERATOR))
 
