@@ -1,7 +1,7 @@
 """Decides when this node may use its copy of the migration sets.
 
 A hibernating database shows a schema that it has not stored. A node with an older copy would take
-that back, and could store a shown value to be converted again. Two waits prevent that:
+that back, and could store a shown value to be converted again. Two waits prevent that (P83):
 
 - A node uses its copy only under a *lease*, which it gets by comparing the copy with those of a
   majority of the nodes, or with the sets' database.

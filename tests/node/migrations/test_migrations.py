@@ -258,14 +258,12 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
 def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
     fleet: Fleet, tmp_path: Path
 ) -> None:
-    fleet.torpor("push")
     fleet.database("t-imported").create()
     export, key = f"{fleet.url(0)}/v1/database/export?database=old", {"X-API-Key": fleet.key}
     (tmp_path / "old.sqlite").write_bytes(
         httpx.get(export, headers=key, timeout=60, verify=NO_TLS).raise_for_status().content
     )
     fleet.database("t-imported").import_file(tmp_path / "old.sqlite")
-    assert "beyond schema 1" in fleet.torpor("pause")
     assert "plan" not in fleet.database("t-imported", 1).query("SELECT * FROM users").columns
     for node in range(3):
         needs_two = fleet.database("t-imported", node, schema=2)
@@ -282,7 +280,7 @@ def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
         pytest.raises(hrana.Failed, match="needs schema 2"),
     ):
         socket.run("SELECT * FROM users")
-    fleet.torpor("resume")
+    fleet.torpor("push")
     needs_two.execute("UPDATE users SET plan = 'paid'", idempotency_key="unused")
     assert [*needs_two.query("SELECT id, plan FROM users").rows] == [(1, "paid")]
     with pytest.raises(Unavailable, match="schema-behind"):

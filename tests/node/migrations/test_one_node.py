@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 from attrs import frozen
 
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, blocking, blocking_cluster
 from tests.waits import until
-from torpor import Admin, Client, Database, TorporError
+from torpor import Admin, Client, Database, TorporError, dbapi
 
 pytestmark = [pytest.mark.real]
 
@@ -124,3 +126,66 @@ def test_squash_with_another_row_is_rejected(tenants: Tenants) -> None:
         assert code == 1
         assert "has 2 instead of 1 rows in codes" in " ".join(output.split())
     tenants.push(CODES + column, options=("--baseline", "1_step"))
+
+
+CONVERT = "UPDATE codes SET code = code || '!'"
+CODE = "SELECT code FROM codes"
+
+
+def test_P83_pause_and_forget_take_no_shown_schema_back(tenants: Tenants) -> None:
+    sleeper = tenants.sleeper(CONVERT)
+    which = "--match", f"{APP}/{tenants.match}"
+    blocking(answer, tenants.node, "migrate", "pause", *which)
+    code, output = blocking(torpor, tenants.node, "migrate", "forget", *which)
+    assert (code, "push --eager" in " ".join(output.split())) == (1, True)
+    assert sleeper.query(CODE, wake="never").scalar() == "a!"
+    tenants.push(CODES, CONVERT, options=("--eager",))
+    blocking(answer, tenants.node, "migrate", "forget", *which)
+    assert sleeper.query(CODE).scalar() == "a!"
+
+
+@pytest.mark.parametrize("copy", ["fork", "export", "dump"])
+def test_P83_copy_of_the_present_has_what_a_read_shows(
+    tenants: Tenants, copy: str, tmp_path: Path
+) -> None:
+    sleeper = tenants.sleeper(CONVERT)
+    assert sleeper.query(CODE, wake="never").scalar() == "a!"
+    if copy == "fork":
+        sleeper.fork(name := f"outside-{sleeper.name}")
+        assert tenants.client.database(name).query(CODE).scalar() == "a!"
+        return
+    headers = {"Authorization": f"Bearer {tenants.node.key}"}
+    path = (
+        f"db/{sleeper.name}/dump"
+        if copy == "dump"
+        else f"v1/database/export?database={sleeper.name}"
+    )
+    response = httpx.get(f"{tenants.node.gateway}/{path}", headers=headers, timeout=60)
+    file = tmp_path / "copy"
+    file.write_bytes(response.content if copy == "export" else b"")
+    with closing(sqlite3.connect(file)) as plain:
+        plain.executescript(response.text if copy == "dump" else "")
+        assert plain.execute(CODE).fetchall() == [("a!",)]
+
+
+def test_P83_live_query_and_page_cache_follow_an_undo_without_a_wake(tenants: Tenants) -> None:
+    sleeper = tenants.sleeper(CONVERT)
+    node = tenants.node
+    results = sleeper.live(CODE)
+    options = {"app": APP, "database": sleeper.name, "key": node.key, "peers": [node.gateway]}
+    with closing(dbapi.connect(**options)) as cached, closing(results):
+        assert next(results).scalar() == "a!"
+        assert [cached.execute(CODE).fetchall() for _ in range(5)] == 5 * [[("a!",)]]
+        blocking(answer, node, "migrate", "undo", "--match", f"{APP}/{tenants.match}")
+        assert cached.execute(CODE).fetchall() == [("a",)]
+        assert next(results).scalar() == "a"
+    assert not node.rqliteds(f"{APP}_{sleeper.name}")
+
+
+def test_new_database_gets_the_migrations_of_a_first_push_in_two_commits(tenants: Tenants) -> None:
+    tenants.push(*(f"CREATE TABLE t{number} (a)" for number in range(30)))
+    tenant = tenants.client.database(f"{tenants.folder.name}-new")
+    tenant.execute("INSERT INTO t29 VALUES (1)")
+    headers = {"Authorization": f"Bearer {tenants.node.key}"}
+    url = f"{tenants.node.gateway}/v1/database/history?database={tenant.name}&grep=migration"
+    assert len(httpx.get(url, headers=headers, timeout=60).json()["entries"]) == 2
