@@ -65,8 +65,7 @@ class Deploy:
                 await self._write_back()
         for tenant in life.tenants:
             await life._observe(tenant, self._absent)
-        self._cluster.counts[f"deploy {absence}"] += 1
-        self._cluster.counts[f"deploy and {then}"] += 1
+        self._cluster.counts.update(("deploy", f"deploy {absence}", f"deploy and {then}"))
 
     @asynccontextmanager
     async def _missed(self, absence: Absence) -> AsyncGenerator[None]:

@@ -566,7 +566,9 @@ class Life:
             await self._pass(5)
             await self._pass(5)
             requests = self.cluster.bucket.requests - before
-            assert requests <= 150 * (self.created + 2), f"a wait has cost {requests} requests"
+            # The journal's objects expire one by one, and each push has written some.
+            allowed = 150 * (self.created + 2 + self.cluster.counts["deploy"])
+            assert requests <= allowed, f"a wait has cost {requests} requests"
 
     async def age(self, restarts: bool) -> None:
         """Leave all tenants alone for seven weeks. Their old writes must go, with or without weekly

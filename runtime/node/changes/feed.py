@@ -188,7 +188,8 @@ class Feed(Service):
         record = request.record
         activity = self._activity
         name = record.creation.app, record.creation.name
-        cursor, notified = None, None
+        cursor = None
+        notified = None
         if arguments.after:
             cursor, notified = self._verified(arguments.after, record)
         deadline = trio.current_time() + (arguments.wait if cursor else 0)
