@@ -41,7 +41,7 @@ ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "pause lowers the target": replaced(
         MigrationSet, "target", property(_target_that_a_pause_lowers)
     ),
-    "forget checks nothing": replaced(Migrations, "_behind", _returning([])),
+    "forget checks nothing": replaced(Migrations, "_require_stored", _returning(None)),
     "copies of stored pages": replaced(SchemaGate, "store_shown", _returning(None)),
     "feed of stored rows": replaced(Feed, "_shown", _returning("")),
     "long polls go on": replaced(Activity, "on_sets", never),

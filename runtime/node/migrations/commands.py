@@ -131,6 +131,9 @@ class Migrations(Service):
             new.plan.baseline,
         )
         slow: dict[str, int] = {}
+        if replaced := changes.squashed_by(new.plan, stored, arguments.match):
+            squashed = changes.find(stored, arguments.match)
+            await self._require_stored(arguments, squashed, replaced[-1].number)
         if new.state == "rolling" or not is_same:
             census = self._new_census(arguments.app, arguments.match, new.plan)
             with request.while_wanted():
@@ -397,33 +400,36 @@ class Migrations(Service):
         _validate_set(arguments)
         await self._store.load()
         checked = changes.find(self._stored(arguments), arguments.match)
-        if behind := await self._behind(arguments, checked):
-            raise Rejected(
-                f"nothing was changed: {len(behind)} databases, such as {behind[0]}, show schema "
-                f"{checked.target} but may not have stored it, and would lose it. Run `torpor "
-                "migrate push --eager` with the set's folder first",
-                "conflict",
-            )
+        await self._require_stored(arguments, checked, checked.target)
         await self._store.change(arguments.app, without)
         self._censuses.pop((arguments.app, arguments.match), None)
         detail = f"{_label(arguments)} is no longer a set; its databases keep their schemas"
         return await self._stopped(operations.FORGET, arguments, detail)
 
-    async def _behind(self, arguments: operations.OfSet, migration_set: MigrationSet) -> list[str]:
-        """Return the databases that are not known to have stored the set's released schema, except
-        those that do not show it because they have failed."""
+    async def _require_stored(
+        self, arguments: operations.OfSet, migration_set: MigrationSet, number: int
+    ) -> None:
+        """Raise :class:`Rejected` unless all databases of a set have stored its released migrations
+        up to ``number``, which are about to be removed (P83). Those that have failed do not count,
+        because they do not show these migrations either."""
+        if not number:
+            return
         behind: list[str] = []
-        if not migration_set.target:
-            return behind
         async for records in self._databases(arguments):
             report = await self._scanner.run(records, Task(migration_set.plan, runs=False))
             for finding in report.databases:
                 has_failed = finding.database in migration_set.final or (
                     finding.readable and finding.error
                 )
-                if not has_failed and (finding.number or 0) < migration_set.target:
+                if not has_failed and (finding.number or 0) < number:
                     behind.append(finding.database)
-        return behind
+        if behind:
+            raise Rejected(
+                f"nothing was changed: {len(behind)} databases, such as {behind[0]}, show schema "
+                f"{number} but may not have stored it, and would lose it. First run `torpor "
+                "migrate push --eager` with the folder that was last pushed",
+                "conflict",
+            )
 
     @handles(operations.FAILED)
     async def failed(self, arguments: operations.MigrationFailed) -> Changed:

@@ -132,12 +132,16 @@ CONVERT = "UPDATE codes SET code = code || '!'"
 CODE = "SELECT code FROM codes"
 
 
-def test_P83_pause_and_forget_take_no_shown_schema_back(tenants: Tenants) -> None:
+def test_P83_pause_forget_and_squash_take_no_shown_schema_back(tenants: Tenants) -> None:
     sleeper = tenants.sleeper(CONVERT)
     which = "--match", f"{APP}/{tenants.match}"
     blocking(answer, tenants.node, "migrate", "pause", *which)
     code, output = blocking(torpor, tenants.node, "migrate", "forget", *which)
     assert (code, "push --eager" in " ".join(output.split())) == (1, True)
+    tenants.write(CODES + CONVERT)
+    squash = tenants.command("push", "--baseline", "1_step", "--force")
+    code, output = blocking(torpor, tenants.node, *squash)
+    assert (code, "would lose it" in " ".join(output.split())) == (1, True)
     assert sleeper.query(CODE, wake="never").scalar() == "a!"
     tenants.push(CODES, CONVERT, options=("--eager",))
     blocking(answer, tenants.node, "migrate", "forget", *which)
