@@ -579,7 +579,9 @@ class Life:
             if restarts:
                 await self._restart_all()
                 await self._resolve_doubts()
-            for seconds in (8 * DAY, 5, 61, 3601):
+            # The first sweep begins before the databases run, and gets through only one history for
+            # each jump. The last jump begins a second one, which finds them running.
+            for seconds in (8 * DAY, 5, 61, 3601, 5):
                 await self._pass(seconds)
             left = [it.name for it in self.tenants if not checks.is_evicted(self.cluster, it)]
             if weeks >= 6 and not (evicts and left):
