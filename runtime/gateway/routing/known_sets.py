@@ -24,7 +24,7 @@ from runtime.common.sql.sets import MigrationSet
 from runtime.gateway.pool.shared_tasks import SharedTasks, result_of
 from runtime.gateway.routing.queues import Queues
 
-_RENEWAL_US: Final = round(LEASE_S * SECOND / 2)
+_RENEWAL_US: Final = round(LEASE_S * SECOND / 4)
 """A call requests the next lease if the current one has fewer microseconds left than this."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
 

@@ -33,8 +33,9 @@ WAIT_S: Final = 10.0
 """How long a node tries to reach a majority, before it rejects the requests that wait for it."""
 OUTLAST_S: Final = 1.05 * LEASE_S
 """After this time, every lease that had begun has ended, also on a clock that is a little slow."""
-_DATABASE_AFTER_S: Final = 0.5
-"""A renewal reads the sets' database only if the other nodes have not responded in this time."""
+_OTHERS_AFTER_S: Final = 0.25
+"""A renewal begins with a bare majority, because each request costs milliseconds of CPU time. It
+turns to the other nodes after this time, and to the sets' database after twice that."""
 _SETTLED_POLL_S: Final = 0.01
 _NO_MAJORITY: Final = (
     "this node reaches no majority of its cluster, so it cannot know whether migrations were "
@@ -55,6 +56,8 @@ class SetLease(Service):
         self._store = store
         self._began = -2 * LEASE_S * SECOND
         """When the last successful renewal began, by :func:`clock.microseconds`."""
+        self._compared: set[str] = set()
+        """The nodes that have responded in the last renewal."""
         self._renewing = trio.Lock()
         self._settled = Copy("", {})
 
@@ -91,20 +94,26 @@ class SetLease(Service):
         known = set(self._node.state.known)
         # A node that has lost its copy may have confirmed a change that it no longer has.
         compared = {self._node.peer} if self._store.is_complete else set[str]()
+        lacking = majority(len(known)) - len(compared)
+        others = sorted(known - {self._node.peer})
+        others.sort(key=lambda peer: peer not in self._compared)
+        self._compared = compared
 
         async def with_peer(peer: str) -> None:
+            if peer not in others[:lacking]:
+                await trio.sleep(_OTHERS_AFTER_S)
             while not await self._store.pull(peer):  # noqa: ASYNC110 (each try is a request)
                 await trio.sleep(POLL_S)
             compared.add(peer)
             if len(compared) >= majority(len(known)):
                 nursery.cancel_scope.cancel()
 
-        if len(compared) >= majority(len(known)):
+        if not lacking:
             return
         async with trio.open_nursery() as nursery:
-            for peer in sorted(known - {self._node.peer}):
+            for peer in others:
                 nursery.start_soon(with_peer, peer)
-            await trio.sleep(_DATABASE_AFTER_S if self._store.copy.source else 0)
+            await trio.sleep(2 * _OTHERS_AFTER_S if self._store.copy.source else 0)
             while True:
                 with suppress(Rejected):
                     await self._store.load()
