@@ -84,5 +84,8 @@ OPERATIONS: Final = {
     "migrate undo": Operation("POST", "migration/undo", 120.0),
     "migrate forget": Operation("POST", "migration/forget", 120.0),
     "migrate failed": Operation("GET", "", 120.0, only_on_node=True),
+    "migrate renew": Operation("GET", "", 30.0, only_on_node=True),
+    "migrate settle": Operation("GET", "", 30.0, only_on_node=True),
+    "migrate before fork": Operation("GET", "", 3600.0, only_on_node=True),
     "migrate check import": Operation("GET", "", 3600.0, only_on_node=True),
 }
