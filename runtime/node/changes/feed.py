@@ -271,9 +271,8 @@ class Feed(Service):
             return _Response(error=str(error))
 
     def _signed(self, cursor: Cursor, shown: str) -> str:
-        payload = msgspec.msgpack.encode(
-            _ClientCursor(*astuple(cursor), shown) if shown else cursor
-        )
+        # Without `shown`, the cursor is one that a node of the previous release accepts too.
+        payload = msgspec.msgpack.encode((*astuple(cursor), shown) if shown else cursor)
         signature = hmac.digest(self._key, payload, "sha256")[:_SIGNATURE_BYTES]
         return base64.urlsafe_b64encode(signature + payload).decode().rstrip("=")
 
