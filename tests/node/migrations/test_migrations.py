@@ -361,7 +361,7 @@ def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a
     # A squash waits until no database lacks a part of it.
     admin.set_baseline("t-pushed", "1_step")
     fleet.write(first + PLANS)
-    assert "fails on 2 of 3" in fleet.torpor("push", "--baseline", "1_step", code=1)
+    assert "2 databases, such as" in fleet.torpor("push", "--baseline", "1_step", code=1)
     fleet.database("t-imported").drop()
     fleet.database("t-pushed").drop()
     assert "1 of 1 databases have schema 2" in fleet.torpor("push", "--baseline", "1_step")
