@@ -14,7 +14,7 @@ from attrs import asdict, frozen
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
 from runtime.common.settings.file import Value
-from runtime.common.settings.kinds import PATH, InvalidValue, Kind, list_of, quoted, switch, text_of
+from runtime.common.settings.kinds import PATH, InvalidValue, Kind, list_of, quoted, text_of
 
 _SHA256: Final = re.compile(r"[0-9a-f]{64}")
 _ALGORITHMS: Final = ("EdDSA", "HS256")
@@ -40,7 +40,6 @@ class JwtIssuer:
     application_claim: str = "app"
     scope_claim: str = "scope"
     database_claim: str = "database"
-    require_database_claim: bool = False
 
 
 def _entries(value: Value, what: str, needed: set[str], optional: set[str]) -> Mapping[str, Value]:
@@ -94,18 +93,17 @@ def _write_keys(keys: tuple[ApiKey, ...]) -> str:
 def _read_issuer(value: Value) -> JwtIssuer:
     needed = {"algorithm", "key_file", "audience"}
     names = {"application_claim", "scope_claim", "database_claim"}
+    # Saved settings may have this key. It has no effect, because the claim is always required.
     optional = names | {"require_database_claim"}
     entries = _entries(value, "an issuer of tokens", needed, optional)
     claims = {
         name: text_of(entries[name], "the name of a claim") for name in names if name in entries
     }
-    required = entries.get("require_database_claim")
     return JwtIssuer(
         _one_of(entries["algorithm"], _ALGORITHMS),
         PATH.read(entries["key_file"]),
         text_of(entries["audience"], "the audience that tokens must name"),
         **claims,
-        require_database_claim=required is not None and switch().read(required),
     )
 
 
@@ -115,22 +113,17 @@ def _write_issuers(issuers: tuple[JwtIssuer, ...]) -> str:
 
 def _flow_style(entries: list[dict[str, Any]]) -> str:
     texts = [
-        "{" + ", ".join(f"{name}: {_scalar(value)}" for name, value in entry.items()) + "}"
+        "{" + ", ".join(f'{name}: "{value}"' for name, value in entry.items()) + "}"
         for entry in entries
     ]
     return "[" + ", ".join(texts) + "]"
-
-
-def _scalar(value: object) -> str:
-    return switch().write(value) if isinstance(value, bool) else f'"{value}"'
 
 
 API_KEYS: Final = Kind(
     "list of {application, sha256, scope?}", _read_keys, _write_keys, collection=True
 )
 JWT_ISSUERS: Final = Kind(
-    "list of {algorithm, key_file, audience, application_claim?, scope_claim?, database_claim?, "
-    "require_database_claim?}",
+    "list of {algorithm, key_file, audience, application_claim?, scope_claim?, database_claim?}",
     list_of(_read_issuer, "issuers"),
     _write_issuers,
     collection=True,

@@ -26,9 +26,6 @@ class Issuer:
     """The claim that names the token's scope."""
     database_claim: str = "database"
     """The claim with the name or pattern of the databases that the token may access."""
-    require_database_claim: bool = False
-    """Whether a token without ``database_claim`` is rejected. Otherwise such a token may access all
-    databases of its application."""
 
 
 @frozen

@@ -44,7 +44,7 @@ limits, all tokens of an application with the same database claim count as one k
 
 DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
 _AUDIENCE: Final = "torpor"
-_OWN: Final = Issuer("HS256", b"", _AUDIENCE, "app", "scope", require_database_claim=True)
+_OWN: Final = Issuer("HS256", b"", _AUDIENCE, "app", "scope")
 _OWN_CLAIMS: Final = ["aud", "database_id", "generation"]
 
 
@@ -253,9 +253,12 @@ class Tokens:
             raise unauthorized(
                 f"the token's claim {issuer.scope_claim!r} names none of {', '.join(SCOPES)}"
             )
-        if issuer.require_database_claim and issuer.database_claim not in claims:
-            raise unauthorized(f"the token lacks the claim {issuer.database_claim!r}")
-        databases = claims.get(issuer.database_claim, "*")
+        if issuer.database_claim not in claims:
+            raise unauthorized(
+                f"the token lacks the claim {issuer.database_claim!r}: add it, with the name of a "
+                'database, a pattern, or "*" for all'
+            )
+        databases = claims[issuer.database_claim]
         try:
             check_pattern(databases if isinstance(databases, str) else "")
         except InvalidName:

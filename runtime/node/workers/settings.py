@@ -95,5 +95,4 @@ def read(issuer: JwtIssuer) -> Issuer:
         issuer.application_claim,
         issuer.scope_claim,
         issuer.database_claim,
-        issuer.require_database_claim,
     )

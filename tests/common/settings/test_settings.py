@@ -520,10 +520,11 @@ def test_R36_api_keys_and_jwt_issuers_are_parsed_and_validated(tmp_path: Path) -
     security = load(path).security
     assert security.api_keys == (ApiKey("shop", DIGEST, "read"),)
     assert security.jwt == (JwtIssuer("EdDSA", Path("/etc/tokens.pub"), "torpor", "app", "may"),)
-    strict = "{algorithm: EdDSA, key_file: /k, audience: a, require_database_claim: true}"
-    for issuers in (f"[{strict}]", JWT_ISSUERS.write(security.jwt).replace("false", "true")):
-        path.write_text(f"security:\n  jwt: {issuers}\n")
-        assert load(path).security.jwt[0].require_database_claim is True
+    saved = "{algorithm: EdDSA, key_file: /k, audience: a, require_database_claim: false}"
+    path.write_text(f"security:\n  jwt: [{saved}]\n")
+    assert load(path).security.jwt == (JwtIssuer("EdDSA", Path("/k"), "a"),)
+    path.write_text(f"security:\n  jwt: {JWT_ISSUERS.write(security.jwt)}\n")
+    assert load(path).security.jwt == security.jwt
     for wrong, why in (
         (
             "api_keys: [{application: shop, sha256: X, scope: all}]",

@@ -289,6 +289,7 @@ def _credentials(node: Node, site: Site, secret: str) -> dict[str, str]:
     site.as_admin("POST", "/v1/admin/key/revoke", json={"id": revoked_key.split("_")[1]})
     site.as_admin("POST", "/v1/database/revoke-tokens", json={"database": NAME})
     claims = {"app": APP, "scope": "admin operator", "aud": "tests", "exp": expires + 3600}
+    claims["database"] = "*"
     return {
         "none": "",
         "nonsense": "nonsense",

@@ -59,6 +59,7 @@ def claims(**others: Any) -> dict[str, Any]:
         "exp": NOW + 60,
         "app": "shop",
         "scope": "write",
+        "database": "*",
     } | others
     return {name: value for name, value in fields.items() if value is not None}
 
@@ -90,23 +91,24 @@ def problem(call: Callable[[], object]) -> str:
 def test_R24_token_can_be_limited_to_one_database_or_a_pattern() -> None:
     tokens = Tokens((SHARED,), Clock())
     names = ["t-4", "t-42", "at-4"]
-    for claim, opened in ((None, names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
+    for claim, opened in (("*", names), ("t-4", ["t-4"]), ("t-*", ["t-4", "t-42"])):
         assert list(filter(tokens.verified(token(database=claim)).caller.opens, names)) == opened
     for wrong in ("", ["t-4"], 4, "t-?", "[a-z]*", "*" * 500):
         said = problem(lambda wrong=wrong: tokens.verified(token(database=wrong)).caller)
         assert "names no database" in said
 
 
-def test_R24_an_issuer_can_require_the_database_claim(tmp_path: Path) -> None:
+def test_R24_token_that_lacks_or_misspells_the_database_claim_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "secret"
     path.write_bytes(SECRET)
     path.chmod(0o600)
-    strict = JwtIssuer("HS256", path, "torpor", database_claim="db", require_database_claim=True)
+    strict = JwtIssuer("HS256", path, "torpor", database_claim="db")
     tokens = Tokens((issuers.read(strict),), Clock())
     for text in (token(), token(database="t-4"), token(DB="t-4")):
         assert (
             problem(lambda text=text: tokens.verified(text).caller)
-            == "the token lacks the claim 'db'"
+            == "the token lacks the claim 'db': add it, with the name of a database, a pattern, "
+            'or "*" for all'
         )
     assert [tokens.verified(token(db=claim)).caller.opens("t-5") for claim in ("t-4", "*")] == [
         False,
