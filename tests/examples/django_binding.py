@@ -34,7 +34,7 @@ from django.utils.crypto import salted_hmac
 from django.views.decorators.cache import cache_page
 from notes.models import Note
 
-from torpor.django import create_tenant, current_tenant, tenant
+from torpor.django import create_tenant, current_tenant, drop_tenant, tenant
 
 NAMES = ["t-a", "t-b", None]
 NOTES = Note.objects.all()
@@ -299,6 +299,42 @@ def test_signatures_tokens_and_messages_are_valid_only_in_their_tenant():
             assert bool(CookieStorage(request)) == is_own
             with nullcontext() if is_own else pytest.raises(signing.BadSignature):
                 signing.loads(signed)
+
+
+def sign_up_by_hand(name):
+    connection.torpor.database(name).create()
+    call_command("migrate_tenants")
+
+
+@pytest.mark.parametrize(
+    "sign_up",
+    [create_tenant, sign_up_by_hand, lambda name: connection.torpor.database("t-a").fork(name)],
+    ids=["create_tenant", "create", "fork"],
+)
+def test_tenant_gets_no_signature_or_cached_value_of_an_earlier_one_with_its_name(sign_up):
+    sign_up("t-again")
+    with tenant("t-again"):
+        signed = signing.dumps("first")
+        cache.set("key", "first")
+    with tenant("t-again"):
+        assert (signing.loads(signed), cache.get("key")) == ("first", "first")
+    drop_tenant("t-again")
+    sign_up("t-again")
+    with tenant("t-again"):
+        assert cache.get("key") is None
+        with pytest.raises(signing.BadSignature):
+            signing.loads(signed)
+    drop_tenant("t-again")
+
+
+def test_tenant_without_a_stored_identity_keeps_its_signatures():
+    create_tenant("t-old")
+    connection.torpor.database("t-old").execute("DROP VIEW torpor_tenant")
+    for _ in range(2):
+        with tenant("t-old"):
+            assert cache.make_key("key") == "default=t-old/:1:key"
+        call_command("migrate_tenants")
+    drop_tenant("t-old")
 
 
 def test_signature_outside_tenants_is_djangos_own_even_within_a_transaction():

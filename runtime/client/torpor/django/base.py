@@ -216,9 +216,9 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         location, mark, options = str(self.settings_dict["NAME"]).partition("?")
         return f"{location.rpartition('/')[0]}/{database}{mark}{options}"
 
-    def read_tenant(self, tenant: str) -> None:
-        """Send a trivial read to a tenant's database. It has a connection of its own, so it is no
-        part of a transaction or of a query log. Raises :class:`torpor.dbapi.Error`."""
+    def read_tenant(self, tenant: str, sql: str) -> Any:
+        """Return the first row of a read of a tenant's database. That has a connection of its own,
+        so it is no part of a transaction or of a query log. Raises :class:`torpor.dbapi.Error`."""
         options = self.settings_dict["OPTIONS"]
         connection = dbapi.connect(
             self._dsn_of(self.database_of(tenant)),
@@ -228,7 +228,7 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             **{name: options[name] for name in ("cache", "consistency") if name in options},
         )
         connection.autocommit = True
-        connection.execute("SELECT 1")
+        return connection.execute(sql).fetchone()
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
         self._tenant = scope.current_tenant(self.alias)

@@ -284,7 +284,7 @@ def _cache_key(key_function: Any, *args: Any) -> Any:
 
 
 def _clear_cache(clear: Any, *args: Any, **options: Any) -> Any:
-    if scope.key_prefix():
+    if any(scope.current_tenants().values()):
         raise ProgrammingError(
             "clear() would delete the cache entries of all tenants: delete single keys, or call it "
             "inside tenant(None)"

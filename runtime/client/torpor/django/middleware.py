@@ -17,8 +17,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.http import HttpResponseNotFound
 from django.utils.module_loading import import_string
 
-from torpor.django.scope import tenant
-from torpor.django.tenants import exists_for_page
+from torpor.django.scope import remember_identity, tenant
+from torpor.django.tenants import identity_for_page
 
 
 class TenantMiddleware:
@@ -46,18 +46,24 @@ class TenantMiddleware:
         name = self._tenant_of(request)
         if name is None:
             return self._get_response(request)
-        if not exists_for_page(name):
+        try:
+            identity = identity_for_page(name)
+        except LookupError:
             return _not_found()
         with tenant(name):
+            remember_identity(identity)
             return _keep_context(self._get_response(request))
 
     async def _call_async(self, request: Any) -> Any:
         name = await sync_to_async(self._tenant_of)(request)
         if name is None:
             return await self._get_response(request)
-        if not await sync_to_async(exists_for_page)(name):
+        try:
+            identity = await sync_to_async(identity_for_page)(name)
+        except LookupError:
             return _not_found()
         with tenant(name):
+            remember_identity(identity)
             return _keep_context(await self._get_response(request))
 
 

@@ -25,7 +25,9 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, ProgrammingError, connections
 from django.db.transaction import TransactionManagementError
 
+from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
+from torpor.django import identity
 
 Tenants = dict[str, str | None]
 """Maps each database alias for which ``tenant()`` was entered to the tenant's name. None stands for
@@ -44,6 +46,8 @@ class _Scope:
     """The stack frame of the import that was running when the ``tenant()`` block was entered, or
     None."""
     caches: dict[str, dict[Any, Any]] = Factory(dict)
+    identities: dict[str, str] = Factory(dict)
+    """The identities of the tenants that the block has read, by alias."""
 
 
 _OUTSIDE: Final = _Scope({})
@@ -56,8 +60,8 @@ def tenant(name: str | None, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None
 
     With None, the block is outside any tenant, and uses the database in ``NAME``. The objects and
     QuerySets of a tenant raise ``django.db.ProgrammingError`` if they are used in another. Each
-    tenant also has its own signatures and cache keys. If the tenant does not exist, its queries
-    raise ``django.db.OperationalError``, and none of them creates it.
+    tenant also has its own signatures and cache keys, whose first use reads the tenant. If the
+    tenant does not exist, its queries raise ``django.db.OperationalError``, and none creates it.
 
     Raises:
         ImproperlyConfigured: ``"torpor.django"`` is not in ``INSTALLED_APPS``, or
@@ -113,9 +117,36 @@ def current_tenants() -> Tenants:
 
 def key_prefix() -> str:
     """Return the prefix that makes cache keys and signatures specific to the current tenants, such
-    as ``default=t-acme/``. It is empty outside of any tenant."""
-    aliases = sorted(current_tenants())
-    return "".join(f"{alias}={name}/" for alias in aliases if (name := current_tenant(alias)))
+    as ``default=t-acme#ID/``. It is empty outside of any tenant. Raises what
+    :func:`torpor.django.identity.read` raises."""
+    prefix = ""
+    for alias in sorted(current_tenants()):
+        if name := current_tenant(alias):
+            own = _identity_of(alias, name)
+            prefix += f"{alias}={name}#{own}/" if own else f"{alias}={name}/"
+    return prefix
+
+
+def _identity_of(alias: str, name: str) -> str:
+    identities = _scope.get().identities
+    if alias not in identities:
+        try:
+            identities[alias] = identity.read(connections[alias], name)
+        except dbapi.Error as error:
+            if not is_missing(error):
+                raise
+            return "missing"  # The block may yet create the tenant, so this is not kept.
+    return identities[alias]
+
+
+def is_missing(error: dbapi.Error) -> bool:
+    return error.problem is not None and error.problem.type == "no-such-database"
+
+
+def remember_identity(own: str | None) -> None:
+    """Save the current block a read of the default alias's identity, unless ``own`` is None."""
+    if own is not None:
+        _scope.get().identities[DEFAULT_DB_ALIAS] = own
 
 
 def spanning_transaction_error() -> TransactionManagementError:

@@ -19,7 +19,8 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
-from torpor.django.scope import NO_PATTERN
+from torpor.django import identity
+from torpor.django.scope import NO_PATTERN, is_missing
 from torpor.errors import NoSuchDatabase
 
 
@@ -38,11 +39,12 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
     client = connection.torpor
     try:
         # The template is empty, so a web request need not wait as long as for a large fork.
-        client.database(template).fork(connection.database_of(name), timeout=client.timeout)
+        fork = client.database(template).fork(connection.database_of(name), timeout=client.timeout)
     except NoSuchDatabase:
         raise ImproperlyConfigured(
             f"the database {template} does not exist: run `manage.py migrate_tenants` first"
         ) from None
+    identity.store(connection, name, fork.id)
 
 
 def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
@@ -78,19 +80,19 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
     return True
 
 
-def exists_for_page(name: str) -> bool:
-    """Like :func:`exists` for the default alias, but this finds out by reading the tenant. The read
-    gets the page cache's lease, which the page's first query would otherwise have to request."""
+def identity_for_page(name: str) -> str | None:
+    """Return the identity of a tenant of the default alias, or None if it cannot be read now. The
+    read gets the page cache's lease, which the page's first query would otherwise have to request.
+    Raises LookupError if there is no such tenant."""
     connection = _connection(DEFAULT_DB_ALIAS)
-    if not is_tenant(name, connection):
-        return False
-    try:
-        connection.read_tenant(name)
-    except dbapi.Error as error:
-        is_missing = error.problem is not None and error.problem.type == "no-such-database"
-        # After another error the view still runs, because it may need no query.
-        return not is_missing and exists(name)
-    return True
+    if is_tenant(name, connection):
+        try:
+            return identity.read(connection, name)
+        except dbapi.Error as error:
+            # After another error the view still runs, because it may need no query.
+            if not is_missing(error) and exists(name):
+                return None
+    raise LookupError(name)
 
 
 def template_of(connection: Any) -> str:

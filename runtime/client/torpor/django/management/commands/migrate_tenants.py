@@ -17,6 +17,7 @@ from django.core.management.commands import migrate
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.migrations.recorder import MigrationRecorder
 
+from torpor.django import identity
 from torpor.django.scope import tenant
 from torpor.django.tenants import exists, list_tenants, template_of
 
@@ -72,7 +73,9 @@ class Command(BaseCommand):
         # Migrate the project's own database and the template first. A migration that fails on
         # either would fail on all tenants, so its error ends the command.
         self._migrate(None, options)
-        self._migrate(template_of(connections[using]), options)
+        template = template_of(connections[using])
+        self._migrate(template, options)
+        identity.store_if_missing(connections[using], template)
 
         # List the tenants again at the end, because one may have been forked from the old template.
         tried = set[str]()
@@ -82,6 +85,7 @@ class Command(BaseCommand):
             tried.update(names)
             for name in names:
                 try:
+                    identity.store_if_missing(connections[using], name)
                     self._migrate(name, options)
                 except Exception as error:  # noqa: BLE001 (a migration may raise anything)
                     if exists(name, using=using):
