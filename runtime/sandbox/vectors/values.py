@@ -204,6 +204,11 @@ def _extract(value: Any) -> str:
     return f"[{','.join(text for (text,) in texts)}]"
 
 
+@lru_cache(2)  # A search compares the same vector with every row, so it is decoded only once.
+def _elements(vector: Vector) -> Sequence[float]:
+    return vector.elements
+
+
 def distance(metric: Metric, first: Any, second: Any) -> float | None:
     """Return the distance between two vectors, which are given as SQL values. Returns None if the
     distance is undefined, as the cosine distance of a vector of zeros is. Raises
@@ -217,8 +222,8 @@ def distance(metric: Metric, first: Any, second: Any) -> float | None:
     if a.format is Format.FLOAT32 and a.dimensions:
         # This is the usual format. sqlite-vec computes it some twenty times as fast as Python.
         return extension.EMPTY.execute(f"SELECT vec_distance_{metric}(?, ?)", (a.data, b.data)).get
-    x = a.elements
-    y = b.elements
+    x = _elements(a)
+    y = _elements(b)
     if a.format is Format.FLOAT1BIT:
         if metric == "l2":
             raise apsw.SQLError(
