@@ -73,7 +73,7 @@ def dump(database: Database) -> Iterator[bytes]:
             yield f"CREATE TABLE IF NOT EXISTS{definition[len('CREATE TABLE') :]};\n".encode()
             yield from _rows(database, name)
         else:
-            yield f"{index.as_dumped(definition)};\n".encode()
+            yield f"{index.as_exported(definition)};\n".encode()
     yield b"PRAGMA writable_schema=OFF;\nCOMMIT;\n" if has_virtual_tables else b"COMMIT;\n"
 
 

@@ -16,8 +16,10 @@ from runtime.common.confinement import limits
 from runtime.common.confinement.framing import TOO_LARGE, send
 from runtime.common.pages import convert
 from runtime.common.pages.outer import Damaged, OuterFile, opened
+from runtime.common.sql.lexer import quoted
 from runtime.sandbox.files.dump import dump
-from runtime.sandbox.files.sqlite_file import connected, uri
+from runtime.sandbox.files.sqlite_file import Database, connected, uri
+from runtime.sandbox.vectors import index
 
 _MEMORY: Final = 1 << 30
 
@@ -33,11 +35,27 @@ def export(outer: OuterFile, into: Path) -> None:
         metadata = convert.unwrap(outer, inner)
         with connected(inner) as database:
             database.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
+            _insert_placeholders(database)
             # Unlike VACUUM, this keeps all row ids.
             database.execute("VACUUM INTO ?", [f"{uri(into)}?reserve=0"])
     finally:
         inner.unlink(missing_ok=True)
     convert.append_trailer(into, metadata)
+
+
+def _insert_placeholders(database: Database) -> None:
+    """Replace each index that plain SQLite cannot compute with its placeholder. The definition is
+    edited, because DROP INDEX would delete the index's statistics."""
+    indexes = "SELECT name, sql FROM sqlite_schema WHERE type = 'index' AND sql NOT NULL"
+    for name, sql in database.execute(indexes).fetchall():
+        if (placeholder := index.as_exported(sql)) != sql:
+            database.execute(
+                "PRAGMA writable_schema = ON; "
+                "UPDATE sqlite_schema SET sql = ? WHERE type = 'index' AND name = ?; "
+                "PRAGMA writable_schema = RESET",
+                [placeholder, name],
+            )
+            database.execute(f"REINDEX main.{quoted(name)}")
 
 
 def export_sql(outer: OuterFile, into: Path, max_bytes: int) -> bool:

@@ -87,7 +87,7 @@ def normalised(file: Path, copy: Path) -> tuple[Path, list[str]]:
 
 def _placeholder(name: str, sql: str) -> str:
     try:
-        return index.as_dumped(sql)
+        return index.as_exported(sql) if index.Definition.read(sql) else sql
     except apsw.SQLError as error:
         raise apsw.SQLError(f"{error}: drop the index {name} in the source") from None
 
