@@ -45,6 +45,7 @@ from runtime.common.settings.security import API_KEYS, ApiKey
 from runtime.common.trust.key_ring import digest_of, new_key
 from runtime.node import command, store
 from runtime.node.network.identity import DIRECTORY, SECRET
+from torpor import texts
 from torpor.cli.rpc import Rejected, Unreachable
 
 APP: Final = "myapp"
@@ -224,7 +225,10 @@ def _api_key(directory: Path) -> str:
     """Return the API key, and create it at the first start. The result is empty if the key's file
     was deleted later."""
     key_file = directory / "key"
-    key = key_file.read_text("ascii").strip() if lookup.exists(key_file) else ""
+    try:
+        key = texts.decode(key_file.read_bytes()).strip() if lookup.exists(key_file) else ""
+    except texts.NotText as error:
+        raise NodeDidNotStart(f"{key_file}: {error}") from None
     if not key and not lookup.exists(directory / "node1" / "node.yaml"):
         key, _digest = new_key()
         write_atomic(key_file, f"{key}\n".encode(), private=True)

@@ -79,7 +79,6 @@ SCRIPTS = {
     "empty dump": b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n",
     "comments": b"/* a;\n.shell b\n*/\n-- it's\n# c\n" + DUMP + b"-- done\n/* open",
     "byte order mark": b"\xef\xbb\xbf" + DUMP,
-    "Latin-1": b"-- caf\xe9\n" + DUMP.replace(b"one", b"Ren\xe9''s \xc3\xa9"),
     "CRLF": DUMP.replace(b"one", b"two\nlines").replace(b"\n", b"\r\n"),
     "commands": b".headers on\n.mode column\n" + TABLE + b".print it's\n.quit\nDROP TABLE t;\n",
     "command in a text": TABLE.replace(b"one", b";\n.quit\n#\ngo\n"),
@@ -126,6 +125,24 @@ def test_dump_with_a_full_text_table_is_searchable(shell: str, tmp_path: Path) -
 def test_carriage_return_in_a_text_is_kept_if_the_lines_end_without_one(tmp_path: Path) -> None:
     load(tmp_path, DUMP.replace(b"one", b"a\r\nb\rc"))
     assert select(tmp_path / "got", "SELECT a FROM t") == [("a\r\nb\rc",)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_script_in_utf_16_is_imported(encoding: str, tmp_path: Path) -> None:
+    script = "\ufeff" + DUMP.decode().replace("one", "Zoë\n上🦔").replace("\n", "\r\n")
+    load(tmp_path, gzip.compress(script.encode(encoding)))
+    assert select(tmp_path / "got", "SELECT a FROM t") == [("Zoë\n上🦔",)]
+
+
+def test_dump_with_text_that_is_not_utf_8_is_rejected_with_both_cures(tmp_path: Path) -> None:
+    with pytest.raises(Failed, match=r"line 4 is not UTF-8 text: .*iconv.*load it with sqlite3"):
+        load(tmp_path, DUMP.replace(b"one", b"Zo\xeb"))
+
+
+def test_dump_of_rqlite_is_recognized_after_windows_has_saved_it(tmp_path: Path) -> None:
+    script = DUMP.decode().replace("INSERT INTO t VALUES('one')", 'CREATE TABLE "it\'s" (a)')
+    with pytest.raises(Failed, match="rqlite dumps no rows of such a table"):
+        load(tmp_path, script.replace("\n", "\r\n").encode("utf-8-sig"))
 
 
 def test_dump_that_is_cut_at_any_byte_is_rejected(tmp_path: Path) -> None:

@@ -90,6 +90,7 @@ def test_R66_torpor_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
         assert again.returncode == 1
         assert "is in use by another node" in again.stderr
     assert (place / "key").stat().st_mode & 0o777 == 0o600
+    (place / "key").write_text((place / "key").read_text(), "utf-8-sig")  # as an editor may save it
     with up(place) as client:
         assert client.database("first").query("SELECT a FROM t").rows == ((1,),)
 

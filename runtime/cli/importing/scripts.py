@@ -1,17 +1,18 @@
 """Loads an SQL script into a new SQLite file, as ``sqlite3 new.db < script`` does.
 
-It differs from that shell in four ways. The first error ends it. A transaction that is still open
+It differs from that shell in five ways. The first error ends it. A transaction that is still open
 at the end is an error, because that is how a truncated dump looks. A script can reach no other
-file. And a row may violate a CHECK, as in a file that is imported, where it is reported later.
+file. It has to be UTF-8 or UTF-16, because no client could read the texts of another encoding. And
+a row may violate a CHECK, as in a file that is imported, where it is reported later.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, islice, pairwise
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 
 import apsw
 import apsw.ext
@@ -23,7 +24,9 @@ from runtime.common.sql import lexer
 from runtime.common.sql.import_findings import converted
 from runtime.sandbox.files import import_libsql
 from runtime.sandbox.files.sqlite_file import connected, count
+from torpor import texts
 from torpor.cli.progress import progress
+from torpor.cli.statements import with_unix_line_endings
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")
 """Matches a line that may end a statement or a comment. Within a statement of many lines, the check
@@ -39,8 +42,6 @@ _DISPLAY: Final = re.compile(
 """Matches the dot commands of the sqlite3 shell that have no effect on the database. They are
 skipped."""
 _QUIT: Final = re.compile(r"\.(q|quit|exit)(\s|$)")
-_NOT_UTF_8: Final = re.compile("[\udc80-\udcff]")
-"""The characters that stand for undecodable bytes, with Python's ``surrogateescape``."""
 
 _IGNORED_PRAGMAS: Final = ("encoding", "journal_mode", "locking_mode", "synchronous")
 """Pragmas that are ignored in a script. They choose how the file is stored, which an import does
@@ -55,7 +56,7 @@ _HAS_SEQUENCES: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequen
 
 _IGNORE: Final = re.compile(r"\bignore\b", re.IGNORECASE)
 
-_RQLITE_BEGINS: Final = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
+_RQLITE_BEGINS: Final = ["PRAGMA foreign_keys=OFF;", "BEGIN TRANSACTION;"]
 _NOT_RQLITE: Final = re.compile(r'INSERT INTO [^"]|CREATE TABLE IF NOT EXISTS ')
 """Matches statements which show that a dump was written by sqlite3 or sqld, and not by rqlite. The
 first two lines of their dumps are the same."""
@@ -77,20 +78,29 @@ def load(script: Path, into: Path) -> list[str]:
         script.open("rb") as file,
         progress("Running the script", script.stat().st_size, unit="bytes") as advance,
     ):
-
-        def lines() -> Iterator[str]:
-            for line in file:
-                advance(len(line))
-                yield line.decode(errors="surrogateescape")
-
+        lines = _lines(file, advance)
+        first_lines = [*islice(lines, len(_RQLITE_BEGINS))]
         conversions = Conversions(database)
-        may_be_rqlite = file.peek().startswith(_RQLITE_BEGINS)
+        may_be_rqlite = [line.rstrip() for line in first_lines] == _RQLITE_BEGINS
         loader = _Loader(database, conversions, may_be_rqlite=may_be_rqlite)
         loader.prepare()
-        for number, statement in _statements(lines()):
+        for number, statement in _statements(chain(first_lines, lines)):
             loader.run(number, statement)
         loader.finish()
     return loader.changes + [converted(column) for column in sorted(conversions.columns)]
+
+
+def _lines(file: BinaryIO, advance: Callable[[int], object]) -> Iterator[str]:
+    """Yield the lines of a script, and call ``advance`` with each number of bytes that was read."""
+    position = 0
+    try:
+        for line in texts.lines(file):
+            advance(file.tell() - position)
+            position = file.tell()
+            yield line
+    except texts.NotText as error:
+        detail = f"it is not an SQLite database, and {error}. To keep a dump's bytes as they are"
+        raise ApiError("invalid-file", f"{detail}, {_ADVISE_SHELL}") from None
 
 
 @define
@@ -152,7 +162,7 @@ class _Loader:
             self._execute(number, statement)
 
     def _execute(self, number: int, statement: str) -> None:
-        sql, changes = import_libsql.translated(_as_unicode(number, statement))
+        sql, changes = import_libsql.translated(statement)
         self.changes += changes
         try:
             for _row in self.database.execute(sql):
@@ -222,9 +232,6 @@ def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     in_literal = False
     for number, raw_line in enumerate(lines, 1):
         line = raw_line if pending else raw_line.removeprefix("\ufeff")
-        if "\0" in line:
-            detail = f"it is not an SQLite database, nor SQL in UTF-8: line {number} has a NUL byte"
-            raise ApiError("invalid-file", detail)
         if not pending:
             first_number = number
             if _QUIT.match(line):
@@ -247,49 +254,19 @@ def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
         in_literal = False
         if is_terminator or len(pending) == 1 or _MAY_END.search(line):
             if _is_complete(text := "".join(pending)):
-                yield first_number, _joined(pending)
+                yield first_number, with_unix_line_endings(text, line)
                 pending = []
             else:
                 tokens = list(lexer.tokens(text))
                 last = tokens[-1] if tokens else ""
                 in_literal = last.startswith("'") and last.count("'") % 2 == 1
     if pending:
-        yield first_number, _joined(pending)
+        yield first_number, with_unix_line_endings("".join(pending), pending[-1])
 
 
 def _is_complete(text: str) -> bool:
     """Return whether the text has only complete statements, comments and white space."""
-    return apsw.complete(f";{text}".encode(errors="replace").decode())
-
-
-def _joined(lines: list[str]) -> str:
-    """Join the lines of a statement, and turn CRLF into LF as the shell does. But if the statement
-    itself ends with a bare LF, a CR within it is data: rqlite dumps text without escaping it."""
-    text = "".join(lines)
-    if text.endswith("\n") and not text.endswith("\r\n"):
-        return text
-    return text.replace("\r\n", "\n")
-
-
-def _as_unicode(number: int, statement: str) -> str:
-    """Return the statement without undecodable bytes, which apsw would reject. SQLite can store
-    text that is not UTF-8, so each such literal is replaced by an expression that gives the same
-    bytes. ``number`` is the line number for error messages."""
-    if statement.isascii() or not _NOT_UTF_8.search(statement):
-        return statement
-    pieces: list[str] = []
-    copied_to = 0
-    for begin, end in lexer.spans(statement):
-        token = statement[begin:end]
-        if not _NOT_UTF_8.search(token):
-            continue
-        if not token.startswith("'"):
-            raise _invalid(number, "a name is not UTF-8: convert the script with iconv", token)
-        text = lexer.unquoted(token).encode(errors="surrogateescape")
-        pieces += [statement[copied_to:begin], f"('' || x'{text.hex()}')"]
-        copied_to = end
-    # The remaining bytes are in comments.
-    return _NOT_UTF_8.sub("\ufffd", "".join([*pieces, statement[copied_to:]]))
+    return apsw.complete(f";{text}")
 
 
 def _invalid(number: int, problem: str, text: str) -> ApiError:

@@ -14,6 +14,8 @@ import yaml
 from attrs import frozen
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
+from torpor import texts
+
 LARGEST: Final = 1 << 20
 """The maximum size of a configuration file in bytes. A larger file was probably named by
 mistake."""
@@ -70,10 +72,9 @@ def read_file(path: Path) -> Mapping[str, Value]:
             whole_file, "", f"is larger than {LARGEST} bytes; check that this is the settings file"
         )
     try:
-        node = _compose(raw.decode())
-    except UnicodeDecodeError as error:
-        line = raw.count(b"\n", 0, error.start) + 1
-        raise SettingsError(Location(str(path), line), "", "is not UTF-8 text") from None
+        node = _compose(texts.decode(raw))
+    except texts.NotText as error:
+        raise SettingsError(Location(str(path), error.line), "", error.reason) from None
     except RecursionError:
         raise SettingsError(whole_file, "", "is nested too deeply to be a configuration") from None
     except yaml.YAMLError as error:

@@ -188,7 +188,12 @@ def text_of(value: Value, what: str) -> str:
 
 
 def _read_path(value: Value) -> Path:
-    return Path(text_of(value, "the name of a file or directory")).expanduser()
+    path = Path(text_of(value, "the name of a file or directory")).expanduser()
+    try:
+        bytes(path)
+    except UnicodeEncodeError:
+        raise InvalidValue("has a character that this locale lacks: set LC_ALL=C.UTF-8") from None
+    return path
 
 
 def _read_path_or_nothing(value: Value) -> Path | None:

@@ -15,6 +15,7 @@ from typing import Final, Literal
 from attrs import field, frozen
 
 from runtime.common.machine import memory_files
+from torpor import texts
 
 LARGEST: Final = 1 << 20
 """The maximum size of either file in bytes. A larger file was probably named by mistake."""
@@ -120,7 +121,10 @@ def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
         raise InvalidPair(of, f"cannot be read: {error.strerror or error}") from None
     if len(content) > LARGEST:
         raise InvalidPair(of, f"is larger than {LARGEST} bytes")
-    return content
+    try:
+        return texts.decode(content).encode()
+    except texts.NotText:
+        raise InvalidPair(of, f"is not text, so it holds no {of} in PEM") from None
 
 
 @contextlib.contextmanager

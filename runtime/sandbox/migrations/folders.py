@@ -30,11 +30,11 @@ from runtime.common.sql.plans import Migration
 
 _BREAKPOINT: Final = "--> statement-breakpoint"
 _JOURNAL: Final = "meta/_journal.json"
-_ALEMBIC_STEP: Final = re.compile(r"^-- Running upgrade (.*) -> (\S+)\r?$", re.MULTILINE)
+_ALEMBIC_STEP: Final = re.compile(r"^-- Running upgrade (.*) -> (\S+)[ \t\r]*$", re.MULTILINE)
 _ALEMBIC_VERSION: Final = re.compile(
     r"(?:INSERT INTO|UPDATE|DELETE FROM) (\S+) (?:\(|SET |WHERE \1\.)version_num\b"
 )
-_WRANGLER_HEADER: Final = "-- Migration number: "
+_WRANGLER_HEADER: Final = re.compile(r"\ufeff?\s*-- Migration number: ")
 _NUMBERED: Final = re.compile(r"[Vv]?(\d+(?:[._-]\d+(?=[._-]))*)")
 _VERSIONED: Final = re.compile(r"(\d{1,18})_(.*?)(\.up)?\.sql")
 """A file as goose, golang-migrate and sqlx name it."""
@@ -130,9 +130,9 @@ def parse(files: _Files) -> list[Migration]:
     """The migrations of a folder, in their order and without numbers. There is at least one.
 
     Args:
-        files: The texts by their relative POSIX paths, with their line endings as they are. Only
-            ``.sql`` files and drizzle-kit's journal need their texts. The forms that are understood
-            are in ``specs/reference/migration-folders.md``.
+        files: The texts by their relative POSIX paths, with their line endings and byte order marks
+            as they are. Only ``.sql`` files and drizzle-kit's journal need their texts. The forms
+            that are understood are in ``specs/reference/migration-folders.md``.
 
     Raises:
         FolderError: The files are in none of these forms, or one of them would be left out.
@@ -312,7 +312,7 @@ def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
 def _drizzle(listing: str, texts: dict[str, str]) -> _PathsAndMigrations:
     """Read migrations as ``drizzle-orm/migrator.js`` 0.x does, in the journal's order."""
     try:
-        journal = msgspec.json.decode(listing, type=_Journal)
+        journal = msgspec.json.decode(listing.removeprefix("\ufeff"), type=_Journal)
     except msgspec.MsgspecError as error:
         raise FolderError(f"{_JOURNAL}: {error}") from None
     if journal.dialect not in ("sqlite", "turso"):
@@ -453,7 +453,7 @@ def _numbered(texts: dict[str, str]) -> _PathsAndMigrations:
 
     The folders of sqlx, golang-migrate and Wrangler look like this too, and only Wrangler marks its
     files. So a migration gets the keys of each tool that would accept its name."""
-    is_wrangler = any(text.startswith(_WRANGLER_HEADER) for text in texts.values())
+    is_wrangler = any(map(_WRANGLER_HEADER.match, texts.values()))
     numbers: list[tuple[tuple[int, ...], str]] = []
     for path in texts:
         if (match := _NUMBERED.match(path[:200])) is None:

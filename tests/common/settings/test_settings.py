@@ -475,12 +475,20 @@ def test_R13_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
         assert load(path) == Settings()
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_settings_file_may_have_a_byte_order_mark(encoding: str, tmp_path: Path) -> None:
+    path = tmp_path / "node.yaml"
+    path.write_bytes("\ufeffnode:\r\n  data_dir: /srv/Zoë\r\n".encode(encoding))
+    assert load(path).node.data_dir == Path("/srv/Zoë")
+
+
 def test_R13_unreadable_or_malformed_settings_file_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "node.yaml"
     for raw, reason in (
         (b"\xff\xfe\n", f"{path}:1: is not UTF-8 text"),
         (b"node:\n  data_dir: \xe4\n", f"{path}:2: is not UTF-8 text"),
-        (b"node: \0", f"{path}: is not valid YAML"),
+        (b"node: \0", f"{path}:1: is not UTF-8 text"),
+        (b"node: \1", f"{path}: is not valid YAML"),
         (b"#" * (settings_file.LARGEST + 1), f"{path}: is larger than"),
         (b"[" * 500, f"{path}: is nested too deeply"),
     ):

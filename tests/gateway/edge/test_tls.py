@@ -142,6 +142,7 @@ async def test_broken_certificate_renewal_is_reported_and_the_old_one_serves_unt
             "cannot be read",
         ),
         (b"x" * (tls_pair.LARGEST + 1), b"", "certificate", "is larger than"),
+        (b"0\x82\x01\x00", b"", "certificate", "is not text, so it holds no certificate in PEM"),
         ("good", None, "key", "cannot be read: No such file or directory"),
         ("good", b"hello", "key", "holds no private key in PEM"),
         ("good", "other", "key", "is not the key of the certificate"),
@@ -173,6 +174,15 @@ def test_R13_invalid_certificate_or_key_is_reported_with_its_file_setting_and_li
     with pytest.raises(InvalidPair) as unfit:
         tls_pair.read(files["certificate"], files["key"])
     assert unfit.value.of == of
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_certificate_and_key_may_have_a_byte_order_mark(encoding: str, tmp_path: Path) -> None:
+    pem = AUTHORITY.pair()
+    files = pem.write(tmp_path)
+    for file in files:
+        file.write_text(file.read_text(), encoding)
+    assert tls_pair.read(*files) == tls_pair.Pair(pem.certificate, pem.key)
 
 
 @pytest.mark.parametrize(("given", "other"), [("certificate", "key"), ("key", "certificate")])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from pathlib import Path
 
 import pytest
@@ -128,6 +129,48 @@ def test_a_checkout_with_other_line_endings_has_the_same_checksums(tool: str) ->
     assert [migration.checksum for migration in parse(windows)] == [
         migration.checksum for migration in parse(files)
     ]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("tool", TOOLS)
+def test_files_with_a_byte_order_mark_are_the_same_migrations_of_the_same_tool(
+    tool: str, encoding: str, tmp_path: Path
+) -> None:
+    files = migration_files(FOLDERS / tool)
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(text.encode(encoding))
+    assert [(m.name, m.tool, m.statements) for m in parse(migration_files(tmp_path))] == [
+        (m.name, m.tool, m.statements) for m in parse(files)
+    ]
+
+
+def test_hash_for_a_tools_table_covers_the_byte_order_mark(tmp_path: Path) -> None:
+    """sqlx hashes the bytes of the file, and stops if its table has another hash."""
+    (tmp_path / "1_notes.sql").write_bytes(content := UP.encode("utf-8-sig"))
+    (migration,) = parse(migration_files(tmp_path))
+    assert migration.keys["sqlx"]["hash"] == hashlib.sha384(content).hexdigest()
+
+
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        (f"{UP};\n-- Zoë".encode("cp1252"), "line 2 is not UTF-8 text: save"),
+        (f"-- Notes\r{UP};".encode(), "line 1 ends with a carriage return alone: save"),
+    ],
+)
+def test_file_that_would_be_misread_is_rejected_with_its_line(
+    content: bytes, said: str, tmp_path: Path
+) -> None:
+    (tmp_path / "1_notes.sql").write_bytes(content)
+    with pytest.raises(ValueError, match=rf"1_notes\.sql: {said}"):
+        migration_files(tmp_path)
+
+
+def test_alembic_is_recognized_if_its_lines_end_with_spaces() -> None:
+    files = migration_files(FOLDERS / "alembic")
+    padded = {name: text.replace("\n", " \n") for name, text in files.items()}
+    assert [(m.name, m.tool) for m in parse(padded)] == [(m.name, m.tool) for m in parse(files)]
 
 
 @pytest.mark.parametrize(

@@ -177,7 +177,7 @@ def changes(
 
 def _load_cursors(file: Path | None) -> dict[str, str]:
     try:
-        return dict(json.loads(file.read_text())) if file is not None else {}
+        return dict(json.loads(file.read_bytes())) if file is not None else {}
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, TypeError) as error:

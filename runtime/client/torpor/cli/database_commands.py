@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
+from tempfile import SpooledTemporaryFile
 from typing import Final
 
 import click
 from attrs import asdict, evolve
 
-from torpor import TorporError, dbapi
+from torpor import TorporError, dbapi, texts
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.consoles import standard_output
 from torpor.cli.errors import Failed
@@ -40,6 +41,8 @@ from torpor.cli.transfers import export
 _STATEMENT_TIMEOUT_S: Final = 86_400.0
 """The client's timeout for one statement, in seconds. It is this long because a large commit may
 take any time as long as it makes progress. The gateway limits the time of all other work."""
+_MAX_INPUT_IN_MEMORY: Final = 1 << 20
+"""The size in bytes from which a script on standard input is kept in a temporary file."""
 
 
 @click.command("sql")
@@ -109,7 +112,7 @@ def sql(
     if dry_run:
         if interactive:
             raise click.UsageError("--dry-run needs its statements in -c, or on standard input")
-        _dry_run(admin, where, [*command] or [sys.stdin.read()], as_json=mode in ("json", "ndjson"))
+        _dry_run(admin, where, _script(command), as_json=mode in ("json", "ndjson"))
         return
     client = where.client(timeout=_STATEMENT_TIMEOUT_S)
     connection = dbapi.connect(
@@ -132,20 +135,41 @@ def sql(
             if interactive:
                 _run_interactively(session)
             else:
-                _run_script(session, command or sys.stdin)
+                _run_script(session, _script(command))
         except TorporError as error:
             raise failed(error) from None
         finally:
             client.disconnect()
 
 
-def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) -> None:
+def _script(commands: tuple[str, ...]) -> Iterator[str]:
+    """Yield the statements of the ``-c`` options, or else of standard input. The whole script is
+    decoded first, so that one in a wrong encoding does not fail after half of it has committed.
+    Raises :class:`Failed`."""
+    try:
+        if commands:
+            options = [f"{text}\n".encode(errors="surrogateescape") for text in commands]
+            # Each option is split separately, so that it ends a statement even without a semicolon.
+            for option in [*map(texts.decode, options)]:
+                yield from statements([option])
+            return
+        with SpooledTemporaryFile(
+            _MAX_INPUT_IN_MEMORY, "w+", encoding="utf-8", newline="\n"
+        ) as copy:
+            copy.writelines(texts.lines(sys.stdin.buffer))
+            copy.seek(0)
+            yield from statements(copy)
+    except (texts.NotText, OSError) as error:
+        raise Failed(f"the script cannot be read: {error}") from None
+
+
+def _dry_run(admin: Admin, where: Target, script: Iterable[str], *, as_json: bool) -> None:
     """Print the rows that the statements would change, without changing any. They are sent as one
     script, so that each sees the changes of the earlier ones."""
     from torpor.cli import changed_rows
 
     with where.opened() as handle:
-        preview = handle.dry_run("\n;".join(texts), timeout=LATE_S)
+        preview = handle.dry_run("\n;".join(script), timeout=LATE_S)
     if as_json:
         changes = [*map(changed_rows.members, preview.changes)]
         echo(json.dumps(asdict(preview, recurse=False) | {"changes": changes}))
@@ -153,16 +177,12 @@ def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) ->
         admin.show(None, *changed_rows.shown_preview(preview))
 
 
-def _run_script(session: Session, lines: Iterable[str]) -> None:
-    """Run the statements from standard input or from the ``-c`` options, and stop at the first
-    error. Raises :class:`Failed` also if they leave a transaction open."""
+def _run_script(session: Session, script: Iterable[str]) -> None:
+    """Run the statements of a script, and stop at the first error. Raises :class:`Failed` also if
+    they leave a transaction open."""
     try:
-        # Each -c option is split separately, so that it ends a statement even without a semicolon.
-        for source_lines in [lines] if lines is sys.stdin else [[command] for command in lines]:
-            for statement in joined(
-                statements(source_lines), lambda: session.connection.in_transaction
-            ):
-                session.run(statement)
+        for statement in joined(script, lambda: session.connection.in_transaction):
+            session.run(statement)
     except Quit:
         pass
     if session.connection.in_transaction:

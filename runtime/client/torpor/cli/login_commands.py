@@ -4,12 +4,12 @@ API key of a cluster, so that commands on this machine can reach it."""
 from __future__ import annotations
 
 import sys
-from typing import TextIO
+from typing import BinaryIO
 from urllib.parse import urlsplit
 
 import click
 
-from torpor import pins
+from torpor import pins, texts
 from torpor.cli import profiles, remote
 from torpor.cli.admin import Admin, new_table, pass_admin
 from torpor.cli.errors import Unusable
@@ -21,7 +21,7 @@ from torpor.cli.resolver import Options, Remote, resolve
 @click.command()
 @click.argument("urls", metavar="URL...", nargs=-1, required=True)
 @click.option("--name", help="The name of the profile. Default: the host of URL.")
-@click.option("--ca", type=click.File(errors="replace"), help="The certificate of a private CA.")
+@click.option("--ca", type=click.File("rb"), help="The certificate of a private CA.")
 @click.option(
     "--ca-hash",
     metavar="sha256:…",
@@ -34,7 +34,7 @@ def login(
     urls: tuple[str, ...],
     *,
     name: str | None,
-    ca: TextIO | None,
+    ca: BinaryIO | None,
     ca_hash: str | None,
     allow_http: bool,
 ) -> None:
@@ -51,7 +51,7 @@ def login(
     hosts = [_host(url, allow_http=allow_http) for url in urls]
     if ca and ca_hash is not None:
         raise click.UsageError("give either --ca or --ca-hash")
-    authority = ca.read() if ca else _pinned(urls[0], hosts[0], ca_hash)
+    authority = _read_ca(ca) if ca else _pinned(urls[0], hosts[0], ca_hash)
     key = admin.options.given_key() or _read_key()
     first, *others = (remote.of_cluster(Remote((url,), key, authority)) for url in urls)
     caller = first.request("whoami", {})
@@ -76,8 +76,21 @@ def login(
         echo(f"{note}: use torpor --profile {saved.current}", err=True)
 
 
+def _read_ca(file: BinaryIO) -> str:
+    try:
+        return texts.decode(file.read())
+    except texts.NotText:
+        raise Unusable(f"{file.name} is not a certificate in PEM") from None
+
+
 def _read_key() -> str:
-    key = click.prompt("Key", hide_input=True) if sys.stdin.isatty() else sys.stdin.readline()
+    try:
+        if sys.stdin.isatty():
+            key = click.prompt("Key", hide_input=True)
+        else:
+            key = next(texts.lines(sys.stdin.buffer), "")
+    except texts.NotText as error:
+        raise Unusable(f"the key cannot be read: {error}") from None
     if not key.strip():
         raise Unusable("no key: type it, give it on standard input, or use --key-file")
     return key.strip()

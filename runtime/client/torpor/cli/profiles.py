@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from attrs import Factory, asdict, define, evolve, field, frozen
 from attrs.validators import deep_iterable, deep_mapping, instance_of
 
+from torpor import texts
 from torpor.cli.errors import Unusable
 from torpor.cli.files import make_directory, sync_name
 
@@ -159,6 +160,8 @@ def read_private(file: Path) -> str:
     try:
         if os.name == "posix" and file.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
             raise Unusable(f"{file} may be read by others: chmod 600 {file}")
-        return file.read_text("utf-8", "replace").strip()
+        return texts.decode(file.read_bytes()).strip()
+    except texts.NotText as error:
+        raise Unusable(f"{file}: {error}") from None
     except OSError as error:
         raise Unusable(f"{file}: {error.strerror}") from None

@@ -33,15 +33,27 @@ def statements(lines: Iterable[str]) -> Iterator[str]:
     semicolon. A line between two statements that begins with a dot is a shell command, and is
     yielded by itself."""
     pending = ""
+    line = ""
     for line in (line for text in lines for line in text.splitlines(keepends=True)):
+        # Where several files were concatenated, each may begin with a byte order mark.
+        if line.startswith("\ufeff") and not _without_leading_comments(pending):
+            line = line[1:]  # noqa: PLW2901
         if line.lstrip().startswith(".") and not _without_leading_comments(pending):
             yield line.strip()
             pending = ""
         else:
             *completed, pending = _split(pending + line)
-            yield from completed
+            yield from (with_unix_line_endings(statement, line) for statement in completed)
     if last := _without_leading_comments(pending):
-        yield last
+        yield with_unix_line_endings(last, line)
+
+
+def with_unix_line_endings(statement: str, last_line: str) -> str:
+    """Turn CRLF into LF, as the sqlite3 shell does. But if the statement's last line ends with a
+    bare LF, a CR within it is data: rqlite and Python dump text without escaping it."""
+    if last_line.endswith("\n") and not last_line.endswith("\r\n"):
+        return statement
+    return statement.replace("\r\n", "\n")
 
 
 def _without_leading_comments(text: str) -> str:
