@@ -74,6 +74,7 @@ nav:
       - reference/http.md
       - reference/libsql.md
       - reference/sql.md
+      - reference/shell.md
       - reference/migration-folders.md
       - reference/python.md
       - Command line: reference/cli.md

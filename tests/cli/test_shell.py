@@ -44,6 +44,9 @@ TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c
         ("SELECT\n1\n;\n.tables\n.quit", ["SELECT\n1\n;", ".tables", ".quit"]),
         ("SELECT 'a\n.tables\n';", ["SELECT 'a\n.tables\n';"]),
         (" ;; \n ; ", []),
+        ("SELECT 'a\r\nb';\r\nSELECT 'c\r\nd'", ["SELECT 'a\nb';", "SELECT 'c\nd'"]),
+        ("SELECT 'a\r\nb';\n", ["SELECT 'a\r\nb';"]),
+        (f"SELECT 'a\n\ufeff';\n\ufeff{TRIGGER}", ["SELECT 'a\n\ufeff';", TRIGGER]),
     ],
 )
 def test_shell_splits_its_input_at_the_ends_of_statements(text: str, expected: list[str]) -> None:
@@ -78,7 +81,7 @@ def test_json_and_csv_output_represent_values_exactly() -> None:
         {"n": 1, "t": None, "u": "", "b": {"base64": "AP8="}, "r": 1.5},
         {"n": 2, "t": "a,b", "u": 'say "x"', "b": {"base64": ""}, "r": -1.0},
     ]
-    assert shown("csv") == 'n,t,u,b,r\n1,,,AP8=,1.5\n2,"a,b","say ""x""",,-1.0\n'
+    assert shown("csv") == 'n,t,u,b,r\n1,,"",AP8=,1.5\n2,"a,b","say ""x""","",-1.0\n'
     assert json.loads(shown("json", [])) == []
     assert json.loads(shown("json", [(1, 2, 3, 4, float("-inf"))]))[0]["r"] == {"real": "-Infinity"}
     assert "t = NULL" in shown("line")

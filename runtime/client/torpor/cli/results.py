@@ -1,8 +1,8 @@
 """Prints results as ``table``, ``csv``, ``json``, ``ndjson`` or ``line``.
 
-Programs get exact values: in JSON, NULL and an empty text differ, and blobs and infinity are
-objects, as from the gateway. A second column with the same name gets the key ``name:1``. Only
-``table`` holds all rows in memory.
+Programs get exact values: NULL and an empty text differ in CSV and in JSON. In JSON, blobs and
+infinity are objects, as from the gateway, and a second column with the same name gets the key
+``name:1``. Only ``table`` holds all rows in memory.
 
 Unprintable characters in names and values are escaped, in JSON by its own rules. The exception is
 CSV in a file or a pipe, which has no escapes and must be exact. So it also keeps texts that a
@@ -24,8 +24,9 @@ from torpor.columns import distinct
 from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "ndjson", "line")
-_NEEDS_QUOTES: Final = re.compile(r'[",\r\n]')
-"""Matches the characters for which a CSV field must be quoted."""
+_NEEDS_QUOTES: Final = re.compile(r'[",\r\n]|\A\Z')
+"""Matches a CSV field that must be quoted. An empty text is, so that it differs from NULL. The
+module csv can do that only by quoting every text, and then rejects a row that is a single NULL."""
 
 
 def write(
@@ -46,8 +47,7 @@ def write(
         console.print(table)
     elif mode == "csv":
         for row in chain([columns], rows):
-            # A row with one empty field is quoted, because readers skip an empty line.
-            record = ",".join(map(_csv_field, row)) or '""'
+            record = ",".join(map(_csv_field, row))
             out.write((escaped(record) if console.is_terminal else record) + "\n")
     elif mode == "json":
         out.write("[")

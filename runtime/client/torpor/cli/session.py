@@ -16,16 +16,17 @@ from torpor import Client, Rows, TorporError
 from torpor.cli import results
 from torpor.cli.consoles import Output
 from torpor.cli.errors import Failed
-from torpor.cli.output import line
+from torpor.cli.output import escaped, line
 from torpor.cli.progress import progress
+from torpor.cli.statements import complete
 from torpor.cli.target import LATE_S, Target, failed
 from torpor.dbapi_connection import Connection
 from torpor.dbapi_errors import Error
 from torpor.errors import error_of
 
 HELP: Final = """\
-.tables           list the tables
-.schema [TABLE]   show the CREATE statement of all tables, or of one
+.tables           list the tables and views
+.schema [TABLE]   show all CREATE statements, or those of a table with its indexes and triggers
 .mode MODE        set the output format: table, csv, json, ndjson or line
 .timing on|off    show how long each statement takes, including the network
 .help             show this text
@@ -33,10 +34,13 @@ HELP: Final = """\
 A statement ends with a semicolon. Each one is committed when it has run, unless BEGIN
 came before: then COMMIT or ROLLBACK ends the transaction."""
 
-_TABLES: Final = r"""
-    SELECT name, sql FROM (SELECT * FROM sqlite_schema UNION ALL SELECT * FROM sqlite_temp_schema)
-    WHERE type = 'table' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name
+_DEFINITIONS: Final = r"""
+    SELECT type, tbl_name, sql FROM (
+        SELECT *, 0 AS is_temporary, rowid AS position FROM sqlite_schema
+        UNION ALL SELECT *, 1, rowid FROM sqlite_temp_schema)
+    WHERE name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY is_temporary, position
 """
+"""Selects the definitions in the order of their creation, as the sqlite3 shell does."""
 
 
 class Quit(Exception):
@@ -109,12 +113,13 @@ class Session:
             case ("help",):
                 self.console.print(HELP)
             case ("tables",):
-                for table in self._schema():
+                tables = {table for kind, table, _ in self._schema() if kind in ("table", "view")}
+                for table in sorted(tables):
                     self.console.print(line(table))
             case ("schema", *names) if len(names) < 2:
-                for table, sql in self._schema().items():
-                    if not names or table == names[0]:
-                        self.console.print(sql.replace("\r\n", "\n") + ";", soft_wrap=True)
+                for _, table, sql in self._schema():
+                    if not names or table.lower() == names[0].lower():
+                        self._print_definition(sql)
             case ("mode", mode) if mode in results.MODES:
                 self.mode = mode
             case ("timing", "on" | "off" as switch):
@@ -123,6 +128,12 @@ class Session:
                 raise Failed(
                     f".{' '.join((name, *words))} is not understood: .help lists the commands"
                 )
+
+    def _print_definition(self, sql: str) -> None:
+        # A view or an index may end with a comment, which would hide a semicolon on its line.
+        ending = ";" if complete(f"{sql};") else "\n;"
+        # This bypasses rich, which would replace the tabs within a literal by spaces.
+        print(escaped(sql.replace("\r\n", "\n") + ending), file=self.console.file, flush=True)
 
     def names(self) -> tuple[str, ...]:
         """Return the names of the database's tables and columns, for completion. The result is
@@ -135,9 +146,11 @@ class Session:
             dict.fromkeys(name for table in tables for name in (table.name, *table.columns))
         )
 
-    def _schema(self) -> dict[str, str]:
-        """Return the CREATE statement of each table, by name. The schema is read in the session, so
-        it includes temporary and uncommitted tables."""
+    def _schema(self) -> list[tuple[str, str, str]]:
+        """Return the type, the table and the CREATE statement of each definition. The schema is
+        read in the session, so it includes temporary and uncommitted definitions."""
         if self.at is not None:
-            return {str(name): str(sql) for name, sql in self._query_earlier_state(_TABLES).rows}
-        return dict(self.connection.execute(_TABLES))
+            rows = self._query_earlier_state(_DEFINITIONS).rows
+        else:
+            rows = self.connection.execute(_DEFINITIONS)
+        return [(str(kind), str(table), str(sql)) for kind, table, sql in rows]
