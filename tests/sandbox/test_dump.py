@@ -47,8 +47,7 @@ def dumped(directory: Path, *texts: str) -> bytes:
 
 
 def test_sqlite_loads_a_dump_with_all_values_and_row_ids(tmp_path: Path) -> None:
-    # apsw takes only UTF-8, and the shell any bytes.
-    script = dumped(tmp_path, *SCHEMA).replace(b"'\xe9'", b"CAST(x'e9' AS TEXT)").decode()
+    script = dumped(tmp_path, *SCHEMA).decode()
     with closing(plain(str(tmp_path / "copy"))) as copy:
         copy.execute(script).fetchall()
     with closing(plain(str(tmp_path / "copy"))) as copy, closing(plain()) as expected:

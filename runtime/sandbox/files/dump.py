@@ -116,4 +116,14 @@ def _rows(database: Database, table: str) -> Iterator[bytes]:
         insert = f"INSERT INTO {quoted(table)} VALUES("
     literals = ",".join(map(_LITERAL.format, stored))
     for row in database.execute(f"SELECT {literals} FROM {quoted(table)}"):
-        yield b"%b%b);\n" % (insert.encode(), b",".join(row))
+        yield b"%b%b);\n" % (insert.encode(), b",".join(map(_as_utf_8, row)))
+
+
+def _as_utf_8(value: bytes) -> bytes:
+    """Return a literal in hexadecimal if its text is not UTF-8, because an import would reject the
+    dump."""
+    try:
+        value.decode()
+    except UnicodeDecodeError:
+        return b"CAST(X'%b' AS TEXT)" % value[1:-1].replace(b"''", b"'").hex().encode()
+    return value
