@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import stat
+from contextlib import suppress
 from typing import Final
 
 from runtime.common.channel.worker_config import WorkerConfig
@@ -18,6 +19,7 @@ from runtime.common.settings.load import JwtIssuer, Settings
 from runtime.common.trust.credentials import Issuer
 from runtime.common.trust.tokens import BadKey, verification_key
 from runtime.node.workers.bind import GatewayFailed
+from torpor import texts
 
 DRAIN: Final = 1.5
 """How many seconds a worker gives its requests in flight to finish after SIGTERM."""
@@ -78,6 +80,10 @@ def read(issuer: JwtIssuer) -> Issuer:
             data = file.read(64 * 1024)
     except OSError as error:
         raise GatewayFailed(f"security.jwt: {path} cannot be read: {error.strerror}") from None
+    # An editor's byte order mark is no part of a key. A secret of arbitrary bytes stays as it is.
+    with suppress(texts.NotText):
+        if (text := texts.decode(data)).isascii():
+            data = text.encode()
     if issuer.algorithm == "HS256":
         if mode & 0o077:
             raise GatewayFailed(

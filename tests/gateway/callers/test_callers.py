@@ -247,6 +247,9 @@ def test_R61_unusable_issuer_key_file_is_reported_with_its_path_and_cause(tmp_pa
         issuers.read(wanted)
     path.chmod(stat.S_IRUSR | stat.S_IWUSR)
     assert issuers.read(wanted) == SHARED
+    for encoding in ("utf-8-sig", "utf-16"):
+        path.write_text(f"{SECRET.decode()}\r\n", encoding)
+        assert issuers.read(wanted) == SHARED
     assert SECRET.decode() not in repr(issuers.read(wanted))
     path.write_bytes(PUBLIC)
     with pytest.raises(GatewayFailed, match="HS256 needs a shared secret"):

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from runtime.node.history.errors import HistoryError
+from torpor import texts
 
 BLOCK: Final = 1 << 20
 KEY_BYTES: Final = 32
@@ -67,10 +68,10 @@ class Secret:
         """Read a file of mode 0600 that has a line of 64 hex digits for each key. Raises
         :class:`WrongSecret`."""
         try:
-            text = path.read_text(errors="replace")
+            content = path.read_bytes()
             if path.stat().st_mode & 0o077:
                 raise WrongSecret(f"{path} can be read by other users; run: chmod 600 {path}")
-            joined = bytes.fromhex(text)
+            joined = bytes.fromhex(texts.decode(content))
         except OSError as error:
             raise WrongSecret(f"cannot read the history secret {path}: {error.strerror}") from None
         except ValueError:
