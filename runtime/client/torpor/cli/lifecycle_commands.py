@@ -334,11 +334,6 @@ def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: boo
     answer = admin.request("erase", incarnation=incarnation, drop=True, **name_of(database))
     app = name_of(database)["app"]
     forks = [f"{app}/{fork} began with its rows, and is not erased" for fork in answer["forks"]]
-    if forks:
-        forks.append(
-            "a fork's files hold writes of its source, also some from after the fork's point: "
-            "erase the forks too"
-        )
     admin.show(answer, f"{database}: {answer['detail']}", *forks)
     if not answer["done"]:
         raise click.exceptions.Exit(1)
