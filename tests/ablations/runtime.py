@@ -1,6 +1,6 @@
-"""Ten bugs of the runtime from the changelog, each with a switch that puts it back.
+"""Bugs of the runtime from the changelog, each with a switch that puts it back.
 
-They were chosen before the simulation of the runtime was written. ``python -m tests.simulation
+The first ten were chosen before the simulation of the runtime was written. ``python -m tests.simulation
 bugs`` measures how soon its search finds each. ``tests/simulation/stories/`` has a short life for
 each, which CI plays with and without the bug.
 """
@@ -20,6 +20,7 @@ from runtime.gateway.routing.router import Router
 from runtime.node.history import search
 from runtime.node.history.archiver import Archiver
 from runtime.node.history.bucket.lag import Lag
+from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.bucket.witness import Witness
 from runtime.node.history.last_use import LastUse
 from runtime.node.history.remnants import Remnants
@@ -98,4 +99,8 @@ BUGS: Final[dict[str, Callable[[], Switch]]] = {
     "restarts_prevent_eviction": replaced(LastUse, "flush", _nothing),
     # Machines that were restored from snapshots ruined the backup.
     "snapshots_ruin_backup": replaced(Witness, "evidence", _no_evidence),
+    # A fork kept writes of its erased source, also those after the fork's position.
+    "fork_keeps_erased_writes": replaced(Histories, "detach_forks", _nothing),
+    # So did the backup of a fork, which is the only copy of an evicted one.
+    "backup_keeps_erased_writes": replaced(Bucket, "detach_forks", _nothing),
 }

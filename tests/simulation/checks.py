@@ -68,6 +68,26 @@ def traces(cluster: Cluster, tenant: Tenant) -> list[str]:
     return found
 
 
+def inherited(cluster: Cluster, tenant: Tenant) -> list[str]:
+    """Return the segments of an erased database in other histories. A fork may keep only a full
+    checkpoint of the position at which one of its own generations begins."""
+    prefix = _prefix(cluster)
+    folders = {name.split("/")[-2] for name in cluster.bucket.objects if "/db/" in name}
+    places = {("the bucket", folder): [*prefix.listing(folder)] for folder in folders}
+    for machine in cluster.machines:
+        for path in machine.directories.histories.glob("*/"):
+            places[machine.name, path.name] = History(path).segments()
+    found: list[str] = []
+    for (place, history), segments in places.items():
+        origins = [it.origin[:2] for it in segments if it.history == history]
+        for segment in segments:
+            is_full = segment.kind == "checkpoint" and not segment.parent
+            is_origin = is_full and (tenant.id, segment.position) in origins
+            if segment.history == tenant.id and not is_origin:
+                found.append(f"{segment.name} in {history} on {place}")
+    return sorted(found)
+
+
 def expired(cluster: Cluster, tenant: Tenant) -> None:
     """No write is kept for much longer than the retention."""
     oldest = (cluster.now() - 4 * KEEP) * 1e9

@@ -490,11 +490,14 @@ class Life:
         self.tenants.remove(chosen)
         if erase:
             fields = {"name": chosen.name, "incarnation": chosen.id}
+
+            def left() -> list[str]:
+                return checks.traces(self.cluster, chosen) + checks.inherited(self.cluster, chosen)
+
             if not (await self._insist(node, "POST admin/database/erase", **fields)).body["done"]:
                 await self.heal()
-                await self._until("it is erased", lambda: not checks.traces(self.cluster, chosen))
-            left = checks.traces(self.cluster, chosen)
-            assert not left, f"an erasure has left {left}"
+                await self._until("it is erased", lambda: not left())
+            assert not left(), f"an erasure has left {left()}"
             self.cluster.counts["erasure"] += 1
         else:
             self.dropped.append(chosen)

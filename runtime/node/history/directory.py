@@ -651,6 +651,43 @@ class History:
             self.materialize(origin, path, room, poll)
             return self.store(path, position, latest, cutoff)
 
+    def store_origin(
+        self, origin: Origin, reserve: DiskReserve, poll: Callable[[], None]
+    ) -> Segment:
+        """Build ``origin``, which is a position of another history, and durably store it as a full
+        checkpoint. That is named after the other history, so records, links and pins still find
+        their origin. Raises the same errors as :meth:`materialize`."""
+        latest = max(segment.time for segment in self.timeline().plan(origin).segments)
+        generation, index = origin.position
+        with (
+            segments.draft(self.path) as built,
+            segments.draft(self.path) as path,
+            Reservation(reserve, "background", copies=2) as room,
+        ):
+            self.materialize(origin, built, room, poll)
+            with built.open("rb", 0) as file:
+                pages = segments.hash_pages(file)
+                checkpoint = Segment(
+                    origin.history, generation, index, index, "checkpoint", latest, id=pages.id
+                )
+                segments.write_pages(path, checkpoint, file, pages, pages.changed(None))
+            segments.publish(path, checkpoint)
+        return checkpoint
+
+    def detach(self, reserve: DiskReserve, poll: Callable[[], None]) -> None:
+        """Replace the segments of other histories by a checkpoint of each origin, and delete their
+        damaged files. Raises the same errors as :meth:`materialize`."""
+        origins, kept, replaced = self.timeline().detachment()
+        new = [self.store_origin(origin, reserve, poll) for origin in origins]
+        if replaced:
+            for checkpoint in (*kept, *new):
+                segments.verify(self.file(checkpoint), checkpoint)
+            self.delete(replaced)
+        for path in lookup.matching(self.path, f"*{DAMAGED}"):
+            if not path.name.startswith(f"{self.id}."):
+                path.unlink()
+        sync_directory(self.path)
+
     def erase(self) -> None:
         """Durably delete the directory."""
         with suppress(FileNotFoundError):

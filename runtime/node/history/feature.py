@@ -147,7 +147,7 @@ def add_history(
         dropped,
         Past(node, histories, serving, audit, sizes.fits_again),
         Imports(node, histories, origins),
-        Erasures(node, directories, histories, dropped),
+        Erasures(node, directories, histories, dropped, bucket),
         Leftovers(node, directories, histories, dropped, history.keep, limit, reserve),
         Remnants(
             node,

@@ -62,6 +62,18 @@ class Plan:
         return [*dict.fromkeys((*self.chain, *steps, *self.links))]
 
 
+class Detachment(NamedTuple):
+    """A plan to *detach* a history from its sources: to keep nothing of them but the contents with
+    which its own generations begin."""
+
+    origins: list[Origin]
+    """The origins that need a full checkpoint first."""
+    kept: list[Segment]
+    """The full checkpoints that the other origins have already."""
+    replaced: list[Segment]
+    """The segments to delete once all of these checkpoints are durable and verified."""
+
+
 def ended(link: Segment) -> Origin | None:
     """Return the last position of the generation before the one that this link or pin starts,
     together with its Raft term. Returns None if there was no earlier generation."""
@@ -354,6 +366,24 @@ class Timeline:
                 segment.kind == "idle" and segment.after < last[segment.history, segment.generation]
             )
         ]
+
+    def detachment(self) -> Detachment:
+        """Plan how to reduce the segments that this history has of others to one full checkpoint of
+        each origin. An origin that cannot be rebuilt, as after its expiry, gets none."""
+        named = {segment.origin for segment in self.segments if segment.history == self.history}
+        origins = sorted(origin for origin in named if origin.history not in ("", self.history))
+        places = {(origin.history, origin.position) for origin in origins}
+        inherited = [segment for segment in self.segments if segment.history != self.history]
+        # All full checkpoints of an origin stay, so two nodes never each delete the other's.
+        kept = [
+            segment
+            for segment in inherited
+            if segment.kind == "checkpoint" and not segment.parent
+            if (segment.history, segment.position) in places
+        ]
+        reduced = Timeline(self.history, kept)
+        lacking = [origin for origin in origins if self.holds(origin) and not reduced.holds(origin)]
+        return Detachment(lacking, kept, [segment for segment in inherited if segment not in kept])
 
     def needless(self, cutoff: int, bookmarks: Iterable[Position]) -> list[Segment]:
         """Return the segments that can be deleted: those older than ``cutoff`` (Unix nanoseconds)

@@ -194,6 +194,22 @@ async def erase(cluster: Cluster, disk: Disk) -> None:
     assert not disk.unsynced
 
 
+async def detach(cluster: Cluster, disk: Disk) -> None:
+    a = cluster.places["a"]
+    archive(a.own, 1, 4, 8)
+    await a.histories.fetch(FORK, Generation(origin=Origin(ID, Position(1, 7))))
+    await a.histories.delete(ID)
+    history = a.histories.history(FORK)
+    try:
+        with faulty(cluster, disk):
+            await a.histories.detach_forks(ID)
+    finally:
+        assert rows_at(history, 7) == upto(7)
+    assert {segment.kind for segment in history.segments()} == {"pin", "checkpoint"}
+    assert not disk.unsynced
+    assert disk.struck or not disk.unsynced_at_removal(SEGMENT)
+
+
 async def back_up(cluster: Cluster, disk: Disk) -> None:
     """The bucket gets a segment, and makes another of its journal. A node then builds from both."""
     history = History(cluster.directory / ID)
@@ -254,6 +270,7 @@ async def count_uploads(cluster: Cluster, disk: Disk) -> None:
         expire,
         fill_a_gap,
         erase,
+        detach,
         back_up,
         restore_from_a_backup,
         count_uploads,

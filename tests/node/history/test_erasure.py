@@ -22,10 +22,17 @@ from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.common.sql import hrana
 from tests.common.sql.database import Database
-from tests.launcher import APP, DEBUG, Node, cluster, event, merged
-from tests.node.history.bucket.backups import opened, settings
+from tests.launcher import APP, DEBUG, Node, cluster, event, merged, single_node
+from tests.node.history.bucket.backups import (
+    ROWS,
+    fill,
+    opened,
+    settings,
+    sleep,
+    until_backed_up,
+)
 from tests.waits import until_down
-from torpor import Admin, AsyncAdmin
+from torpor import Admin, AsyncAdmin, AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -160,6 +167,43 @@ async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_databa
     assert not any(canary in node.log.read_text() for node in nodes)
 
 
+async def test_forks_keep_only_their_own_rows_of_an_erased_source(tmp_path: Path) -> None:
+    deleted = secrets.token_hex(8)
+    later = secrets.token_hex(8)
+    (bucket := tmp_path / "bucket").mkdir()
+    url = str(bucket)
+    async with (
+        single_node(tmp_path, history=settings(tmp_path, url)) as node,
+        AsyncClient(APP, [node.gateway], node.key) as client,
+    ):
+        source = client.database("users")
+        fork = client.database("fork")
+        await fill(node, "users", "kept", deleted, deleted * 5000)
+        await source.execute("DELETE FROM t WHERE n <> 'kept'")
+        position = (await source.history()).entries[0].position
+        await fill(node, "users", later)
+        await sleep([node], "users")
+        await source.fork("fork", at=position)
+        await fill(node, "fork", "own")
+        await fork.bookmark("mark")
+        await fork.fork("grandchild")
+        await source.fork("dropped", at=position)
+        rows = {"fork": ["kept", "own"], "grandchild": ["kept", "own"], "dropped": ["kept"]}
+        await until_backed_up(tmp_path, url, users=sorted(["kept", later]), **rows)
+        await answer(node, "drop", f"{APP}/dropped", "--yes")
+
+        assert (await node_rpc(node, "erase", app=APP, name="users", drop=True))["done"]
+        prefix = opened(tmp_path, url)
+        for secret in (deleted, later):
+            assert (holders([node], secret), in_bucket(prefix, secret)) == ([], False)
+
+        await answer(node, "undrop", f"{APP}/dropped")
+        await until_backed_up(tmp_path, url, **rows)
+        for name, values in rows.items():
+            assert [n for (n,) in await client.database(name).query(ROWS)] == values
+        assert [n for (n,) in await fork.query(ROWS, at="mark")] == ["kept", "own"]
+
+
 async def test_an_erased_database_is_on_no_disk_even_of_a_node_that_was_down(
     tmp_path: Path,
 ) -> None:
@@ -183,7 +227,6 @@ async def test_an_erased_database_is_on_no_disk_even_of_a_node_that_was_down(
         assert (code, "not erased yet" in text, f"{APP}/early began" in text) == (1, True, True), (
             text
         )
-        assert "erase the forks too" in text
         assert holders(nodes, "tenant-1-secret") + holders(nodes, "tenant-2-secret") == [down, down]
         assert f"{NAME} is not erased yet" in (await torpor(second, "status"))[1]
         await second.execute("users", "CREATE TABLE t AS SELECT 3 AS n")

@@ -33,7 +33,7 @@ async def test_erasure_spares_an_incarnation_of_another_name_or_application(
         limit=lambda _: 0,
     )
     dropped = Dropped(node, directories, histories, None)
-    erasures = Erasures(node, directories, histories, dropped)
+    erasures = Erasures(node, directories, histories, dropped, None)
     for incarnation, app, name in (
         ("s1-1-aa", "shop", "users"),
         ("s1-2-bb", "shop", "users"),

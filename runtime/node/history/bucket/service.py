@@ -860,6 +860,21 @@ class Bucket(Service):
         self._erased[incarnation] = True
         return ""
 
+    async def detach_forks(self, source: str) -> None:
+        """Detach each history in the bucket that has segments of the history ``source``. That needs
+        no member's files, so it includes evicted and dropped forks."""
+        await self._opened()
+        scratch = self._directory / rewriting.SCRATCH
+        for fork in await thread(self._prefix.forks, source):
+            record = self._state.records.get(fork)
+            start = record and record.generation.start
+            # These are the locks under which a history is deleted, so no checkpoint outlives it.
+            async with self._locks(fork), self._compacting if record is None else nullcontext():
+                if not self._erased.get(fork):
+                    await thread(
+                        rewriting.detach, self._prefix, fork, start, scratch, self._reserve
+                    )
+
     async def _sweep(self) -> None:
         """Until cancelled, periodically apply the retention to the bucket, and start the uploads
         that no hibernation triggers. Those are of databases from before the bucket was configured,

@@ -3,6 +3,10 @@
 Any node may have some of a database, since members change. So an erasure is done only when every
 node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those
 that have not confirmed it. A node that was down thus gets it from whichever is up at its return.
+
+Forks stay, but are detached from the erased database, on the disks and in the bucket. A node that
+has confirmed may still copy a fork's segments from one that has not, as when it becomes a member.
+So once all nodes have confirmed an order, they get it a second time.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from protocol.report.advice import Finding
 from runtime.common.machine import (
@@ -26,6 +31,7 @@ from runtime.common.machine.directories import Directories
 from runtime.common.operations import history as operations
 from runtime.common.operations.admin import DROP
 from runtime.common.operations.declaration import OneDatabase, Rejected
+from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.errors import HistoryError
 from runtime.node.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.node.history.handlers.origins import internal_of
@@ -58,6 +64,11 @@ class Order(msgspec.Struct, frozen=True):
     """If this is not 0, every other incarnation of the name that was dropped before this time (Unix
     seconds) is erased too. That covers incarnations which only a node that is down knows about."""
 
+    @property
+    def repetition(self) -> Order:
+        """The order of the second pass, which begins when all nodes have confirmed this one."""
+        return replace(self, id=f"{self.id}/again")
+
 
 class Erasures(Service):
     """Erases dropped databases throughout the cluster. It stores each :class:`Order`, resends it
@@ -65,18 +76,27 @@ class Erasures(Service):
     its data."""
 
     def __init__(
-        self, node: LocalNode, directories: Directories, histories: Histories, dropped: Dropped
+        self,
+        node: LocalNode,
+        directories: Directories,
+        histories: Histories,
+        dropped: Dropped,
+        bucket: Bucket | None,
     ) -> None:
         self._node = node
         self._state = node.state
         self._directories = directories
         self._histories = histories
         self._dropped = dropped
+        self._bucket = bucket
         self._file = state_files.Durable(directories.data_dir / FILE)
         self._orders = state_files.read(self._file.path, dict[str, Order])
         self._answers: dict[str, dict[str, str]] = {}
         """For each order and peer, the reason why the erasure is not done there, or an empty string
         if it is."""
+        self._detached: set[tuple[str, str]] = set()
+        """The ids of the orders, each with an incarnation, whose forks this node has detached. All
+        nodes send each order, and the bucket should be listed only once for it."""
         self._lock = trio.Lock()
         self._keep = PeerQuery(node.network, node.peer, "keep erasure", str, self._on_keep)
         self._erase = PeerQuery(node.network, node.peer, "erase", str, self._on_erase)
@@ -150,7 +170,10 @@ class Erasures(Service):
         return [incarnation]
 
     def problems(self) -> list[Finding]:
-        waiting = {order.database: self._waiting(order) for order in self._orders.values()}
+        waiting = {
+            order.database: self._waiting(order) or self._waiting(order.repetition)
+            for order in self._orders.values()
+        }
         return [
             Finding(
                 "warning",
@@ -171,6 +194,7 @@ class Erasures(Service):
                 if not await self._push(order):
                     del self._orders[order.id]
                     self._answers.pop(order.id, None)
+                    self._answers.pop(order.repetition.id, None)
                     self._file.changed = True
             await self._file.store(self._orders)
 
@@ -190,10 +214,13 @@ class Erasures(Service):
     async def _push(self, order: Order) -> dict[str, str]:
         """Send the order to the live nodes that have not confirmed it. Returns the nodes that are
         still not done, each with the reason."""
-        peers = self._waiting(order).keys() & self._node.live()
-        answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
-        self._answers.setdefault(order.id, {}).update(answers)
-        return self._waiting(order)
+        for sent in (order, order.repetition):
+            peers = self._waiting(sent).keys() & self._node.live()
+            answers = await self._erase.send(peers, msgspec.json.encode(sent).decode())
+            self._answers.setdefault(sent.id, {}).update(answers)
+            if waiting := self._waiting(sent):
+                return waiting
+        return {}
 
     async def _on_keep(self, subject: str) -> str:
         order = msgspec.json.decode(subject, type=Order)
@@ -236,6 +263,11 @@ class Erasures(Service):
             incarnation for incarnation, at in since.items() if at < order.before
         } - state.records.keys()
         erased = earlier.union(order.incarnations)
+        # Other nodes may have forks of the incarnations that only this one knows about.
+        sequel = replace(order, id=f"{order.id}/earlier", incarnations=(*sorted(erased),), before=0)
+        is_incomplete = sequel.incarnations != order.incarnations
+        if is_incomplete and (because := await self._on_keep(msgspec.json.encode(sequel).decode())):
+            return because
         # Convert the cluster's time to this machine's own clock, by which the kernel has set the
         # files' modification times.
         before = order.before and order.before + clock.wall() - clock.now()
@@ -249,7 +281,19 @@ class Erasures(Service):
             await self._dropped.delete(order.internal, incarnation)
             database = Erased(app, name, incarnation)
             left += [await service.erase(database) for service in self._node.services]
+        for incarnation in order.incarnations:
+            await self._detach_forks(order, incarnation)
+        if sequel.id in self._orders:
+            left.append("has found earlier databases of this name, whose forks are being detached")
         return next(filter(None, left), "")
+
+    async def _detach_forks(self, order: Order, incarnation: str) -> None:
+        if (order.id, incarnation) not in self._detached:
+            # The disk comes first, because this node could upload its segments again.
+            await self._histories.detach_forks(incarnation)
+            if self._bucket is not None:
+                await self._bucket.detach_forks(incarnation)
+            self._detached.add((order.id, incarnation))
 
 
 def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
