@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import msgspec
 import pytest
 import trio
 from trio.testing import MockClock
@@ -22,7 +23,7 @@ from runtime.node.history.bucket.prefix import Prefix
 from runtime.node.history.directory import DAMAGED, History
 from runtime.node.history.errors import Damaged, Gap
 from runtime.node.history.handlers.dropped import Dropped, Note
-from runtime.node.history.handlers.erasure import Erasures
+from runtime.node.history.handlers.erasure import FILE, Erasures
 from runtime.node.history.segment import Segment
 from tests.node.history.places import FORK, ID, PEERS, Cluster, Place, cluster, damage, upto
 from tests.node.history.replicas import archive, checkpoint, in_this_thread, rows_at, rows_in
@@ -82,6 +83,14 @@ async def test_incremental_checkpoint_at_the_origin_is_replaced_with_its_parent(
     checkpoint(a.own, 5)
     fork = await forked(a)
     assert inherited(fork.segments()) == [("checkpoint", 4), ("checkpoint", 5)]
+    await a.histories.detach_forks(ID)
+    assert (inherited(fork.segments()), rows_at(fork, 5)) == (DETACHED, upto(5))
+
+
+async def test_writes_that_end_at_the_origin_are_replaced(cluster: Cluster) -> None:
+    a = cluster.places["a"]
+    archive(a.own, 1, 5)
+    fork = await forked(a)
     await a.histories.detach_forks(ID)
     assert (inherited(fork.segments()), rows_at(fork, 5)) == (DETACHED, upto(5))
 
@@ -149,6 +158,11 @@ async def test_unfinished_upload_is_deleted_only_if_its_fork_was_dropped(
     assert inherited([*prefix.listing(FORK)]) == []
 
 
+async def test_fork_waits_for_the_upload_of_its_current_generation(prefix: Prefix) -> None:
+    with pytest.raises(Gap):
+        detach_in(prefix, start=Position(2, 5))
+
+
 async def test_damaged_object_replaces_no_segment(
     tmp_path: Path, prefix: Prefix, fork: History
 ) -> None:
@@ -195,6 +209,13 @@ async def is_erased(erasures: Erasures) -> bool:
     return (await erasures.order(Erase(app="shop", name="users"), cast("Any", None)))["done"]
 
 
+async def answer_of(place: Place, cluster: Cluster) -> str:
+    """Send a node the order that ``c`` has stored, and return its response."""
+    stored = (cluster.directory / "c" / FILE).read_bytes()
+    (order,) = msgspec.json.decode(stored).values()
+    return msgspec.msgpack.decode(await place.handlers["erase"]("c", msgspec.json.encode(order)))
+
+
 async def test_member_that_copies_a_fork_after_it_has_confirmed_is_detached(
     cluster: Cluster, fork: History
 ) -> None:
@@ -223,6 +244,8 @@ async def test_fork_is_detached_from_a_source_that_only_a_returning_node_knows(
     cluster.down.add("b")
     assert not await is_erased(erasures["c"])
     cluster.down.clear()
+    # The other nodes have confirmed the first order, but do not know of the source yet.
+    assert "has found earlier databases" in await answer_of(cluster.places["b"], cluster)
     for service in erasures.values():
         nursery.start_soon(service.run)
     await trio.sleep(60)
