@@ -122,6 +122,7 @@ def sql(
         key=where.gateways.key,
         peers=where.gateways.urls,
         must_exist=True,
+        cache="off",  # With an operator key, the cache would warn that it is off.
         client_factory=lambda *_, **__: client,
     )
     with closing(connection):

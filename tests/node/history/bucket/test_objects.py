@@ -80,6 +80,9 @@ def test_history_secret_must_be_a_private_file_of_64_hex_digits(tmp_path: Path) 
     with pytest.raises(WrongSecret, match="chmod 600"):
         Secret.read(file)
     file.chmod(0o600)
+    for encoding in ("utf-16", "utf-8-sig"):
+        file.write_text(SECRET.key.hex() + "\r\n", encoding)
+        assert Secret.read(file) == SECRET
     assert Secret.read(file) == SECRET
 
 
