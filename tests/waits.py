@@ -5,7 +5,6 @@ does about other nodes, and not all that it learns of them."""
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -17,6 +16,7 @@ import trio
 
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.common.machine.directories import Directories
+from runtime.common.machine.ports import LOOPBACK, can_bind
 from runtime.node.rqlited import raft_log
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from torpor.cli.rpc import Rejected
@@ -195,9 +195,8 @@ async def until_named(node: Node, *names: str) -> None:
 
 
 def listening(port: int) -> bool:
-    """Whether a process accepts connections on this port of the loopback address."""
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+    """Whether a process listens on this port of the loopback address."""
+    return not can_bind(LOOPBACK, port)
 
 
 def open_files_below(directory: Path) -> list[str]:

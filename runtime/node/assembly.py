@@ -195,7 +195,12 @@ class _Process(Service):
     executor: Executor
 
     def problems(self) -> list[Finding]:
-        return confinement_problems()
+        problems = confinement_problems()
+        if cause := self.prerequisites.confinement.unsigned_because:
+            summary = "Other users of this machine can read and change its awake databases"
+            detail = f"The ports of rqlited are open to them, because {cause}."
+            problems.append(Finding("warning", "open-ports", summary, detail))
+        return problems
 
     def status_fields(self) -> dict[str, Any]:
         prerequisites = self.prerequisites
@@ -344,6 +349,7 @@ async def assemble(
         reserve=reserve,
         max_memory=settings.rqlite.max_memory,
         confine=prerequisites.confinement.confine,
+        signs=prerequisites.confinement.signs,
         secret=lambda: prerequisites.identity.keyring.current.key,
         on_line=log_line if settings.logging.level == "debug" else None,
         on_leader=leader_changed,

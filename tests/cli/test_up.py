@@ -259,7 +259,9 @@ def test_only_torpor_up_unconfined_runs_on_a_machine_that_rejects_seccomp_filter
 def test_node_on_a_kernel_without_seccomp_needs_no_flag_and_warns(tmp_path: Path) -> None:
     with serving(*WITHOUT_SECCOMP, *TORPOR, "up", "--dir", tmp_path) as facts:
         create_table(facts)
-        assert "This kernel cannot fully confine the sandboxes" in status(tmp_path)
+        text = status(tmp_path)
+        assert "This kernel cannot fully confine the sandboxes" in text
+        assert "Other users of this machine can read" in text
 
 
 def test_directory_of_an_earlier_release_keeps_its_application(tmp_path: Path) -> None:

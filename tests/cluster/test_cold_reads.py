@@ -10,6 +10,9 @@ import pytest
 import trio
 
 from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine.directories import ReplicaFiles
+from runtime.node.rqlited.credentials import password_of
+from runtime.node.rqlited.http import connect_locally
 from tests.cluster.actions import answer, read_often
 from tests.launcher import Node, cluster, event, merged
 from tests.waits import until_asleep
@@ -97,7 +100,9 @@ async def test_P34_replica_whose_rqlited_hangs_at_its_exit_is_sealed(three: list
     node = three[0]
     await node.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
     port = (await node.until(event("instance started")))["http_port"]
-    async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+    (process,) = node.rqliteds()
+    files = ReplicaFiles.around(Path(process.cmdline()[-1], "db.sqlite"))
+    async with await connect_locally(port, password_of(files)) as stream:
         await stream.send_all(b"POST / HTTP/1.1\r\nHost: rqlited\r\nContent-Length: 1\r\n\r\n")
         began = trio.current_time()
         await node_rpc(node, "sleep", app=node.app, name="users")

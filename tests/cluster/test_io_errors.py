@@ -274,7 +274,8 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
                 until(lambda: trace.ended)
             with descriptor_of(victim.pid, files.wal_index) as index:
                 wal.unlock(index, wal.CHECKPOINT_LOCK)
-            async with RqliteHttp("127.0.0.1", int(address.rpartition(":")[2]), password) as http:
+            port = int(address.rpartition(":")[2])
+            async with RqliteHttp(port, password, port_key=password) as http:
                 await http.snapshot(100, WAIT_TIMEOUT)
         finally:
             psutil.Process(victim.pid).resume()

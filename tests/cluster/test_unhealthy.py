@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -13,7 +12,10 @@ import pytest
 import trio
 
 from runtime.cli.spawned.cluster import node_rpc
+from runtime.common.machine import signed_tcp
+from runtime.common.machine.directories import ReplicaFiles
 from runtime.node.rqlited.binary import find_binary
+from runtime.node.rqlited.credentials import password_of
 from runtime.node.rqlited.raft import client_context
 from tests.cli.command import torpor
 from tests.cluster.actions import die, write_on
@@ -92,9 +94,11 @@ def campaign(node: Node) -> None:
     flags = dict(word.split("=", 1) for word in process.cmdline() if "=" in word)
     host, port = flags["-raft-addr"].rsplit(":", 1)
     context, name = client_context(Path(flags["-node-cert"])), flags["-node-verify-server-name"]
-    with context.wrap_socket(
-        socket.create_connection((host, int(port))), server_hostname=name
-    ) as raft:
+    files = ReplicaFiles.around(Path(process.cmdline()[-1], "db.sqlite"))
+    signed = signed_tcp.client(int(port), password_of(files))
+    signed.setblocking(True)
+    signed.connect((host, int(port)))
+    with context.wrap_socket(signed, server_hostname=name) as raft:
         raft.sendall(TIMEOUT_NOW)
         raft.recv(1)
 

@@ -14,25 +14,11 @@ import httpx
 import pytest
 
 from runtime.node.rqlited.binary import VARIABLE, find_binary
-from tests.launcher import DEBUG, Node, event, outcome, single_node
+from tests.launcher import DEBUG, event, outcome, single_node
+from tests.node.sleeper import asleep_with_a_row, loopback_ports
 from tests.waits import inspected, until_asleep
 
 pytestmark = pytest.mark.real
-
-
-async def asleep_with_a_row(w: Node) -> set[int]:
-    """A sleeping database ``orders`` with one row. Returns the loopback ports that it had."""
-    await w.execute("orders", "CREATE TABLE t (n INT)")
-    await w.execute("orders", "INSERT INTO t VALUES (7)")
-    ports = loopback_ports(w)
-    await until_asleep([w], "orders")
-    return ports
-
-
-def loopback_ports(w: Node) -> set[int]:
-    (process,) = w.rqliteds()
-    flags = [flag for flag in process.cmdline() if flag.startswith(("-http-addr=", "-raft-addr="))]
-    return {int(flag.rpartition(":")[2]) for flag in flags}
 
 
 async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_path: Path) -> None:

@@ -645,8 +645,8 @@ class Network:
 
 
 class _Client(RqliteHttp):
-    def __init__(self, machine: Machine, host: str, port: int) -> None:
-        super().__init__(host, port)
+    def __init__(self, machine: Machine, port: int) -> None:
+        super().__init__(port)
         self._machine = machine
 
     async def _connect(self) -> Rqlited:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 import trio
@@ -22,18 +22,20 @@ async def open_process(
     command: Sequence[str],
     *,
     timer_slack: float = 0.0,
+    prepare: Callable[[], None] = lambda: None,
     **options: Any,
 ) -> trio.Process:
     """Like :func:`trio.lowlevel.open_process`, but the process is confined, unless ``confinement``
-    is None. Its timers may expire ``timer_slack`` seconds late. ``options`` are those of
-    :class:`subprocess.Popen`, except that no pipes can be made. Not cancellable. Raises OSError,
-    also when the kernel rejects the confinement."""
+    is None. Its timers may expire ``timer_slack`` seconds late. ``prepare`` is called first in the
+    throwaway thread. ``options`` are those of :class:`subprocess.Popen`, except that no pipes can
+    be made. Not cancellable. Raises OSError, also when the kernel rejects the confinement."""
     done = trio.Event()
     token = trio.lowlevel.current_trio_token()
     outcome: list[subprocess.Popen[bytes] | BaseException] = []
 
     def work() -> None:
         try:
+            prepare()
             if confinement is not None:
                 restrict(confinement)
             if timer_slack:

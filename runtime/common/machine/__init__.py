@@ -9,5 +9,5 @@
   ``descriptors`` (the files that it inherits); ``heap`` (malloc); ``system`` (whether this
   operating system can run a node).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``sockets``,
-  ``clock``, ``timeouts`` (which do not count the node's own slowness).
+  ``signed_tcp``, ``clock``, ``timeouts`` (which do not count the node's own slowness).
 - What a simulation replaces beside the clock: ``threads``, ``randomness``."""

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
-from attrs import frozen
+from attrs import evolve, frozen
 
-from runtime.common.confinement import confined_start, landlock, unconfined
+from runtime.common.confinement import confined_start, landlock, private_ports, unconfined
 from runtime.common.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.common.machine.directories import ReplicaFiles
 from runtime.node.rqlited.binary import Binary
@@ -55,12 +55,28 @@ class ConfinementStatus:
 
     confine: bool
     description: str
+    signs: bool = False
+    """Whether its ports accept only signed connections, and so none of another user."""
+    unsigned_because: str = ""
+    """Why this machine cannot sign them."""
 
 
 def choose(wanted: Wanted, binary: Binary) -> ConfinementStatus:
     """Decide from the setting ``rqlite.confine`` and the kernel's abilities whether rqlited will be
-    confined. This runs the binary once under confinement, because one that needs libraries from
-    elsewhere would otherwise fail at each start. Raises :class:`CannotConfine`."""
+    confined. Its ports are signed wherever that works. Raises :class:`CannotConfine`."""
+    status = _choose_landlock(wanted, binary)
+    obstacle = private_ports.obstacle()
+    if obstacle and wanted == "require" and not unconfined.CHOSEN:
+        raise CannotConfine(
+            f"rqlite.confine is require, but {obstacle}; set it to auto to run rqlited with "
+            "ports that other users of this machine can reach"
+        )
+    return evolve(status, signs=not obstacle, unsigned_because=obstacle)
+
+
+def _choose_landlock(wanted: Wanted, binary: Binary) -> ConfinementStatus:
+    """Decide on Landlock alone. This runs the binary once under confinement, because one that needs
+    libraries from elsewhere would otherwise fail at each start."""
     if unconfined.CHOSEN:
         return ConfinementStatus(False, "not confined: torpor up --unconfined")
     if wanted == "off":
@@ -93,3 +109,10 @@ def confinement(binary: Binary, files: ReplicaFiles, spec: StartSpec) -> Confine
     own = ((files.rqlite, OWN), (files.temporary, OWN), (binary.path, RUN))
     secrets = ((files.tls, READ), (files.users, READ))
     return Confinement((*own, *secrets, *_SYSTEM), (spec.http_port, spec.raft_port))
+
+
+def protect_ports(spec: StartSpec, key: str) -> None:
+    """Have the rqlited that this throwaway thread starts next sign both its ports with ``key``,
+    unless that is empty. rqlite 8 listens on its Raft port first. Raises OSError."""
+    if key:
+        private_ports.protect((spec.raft_port, spec.http_port), key)

@@ -1,5 +1,5 @@
 """The password of rqlited's HTTP port, without which any local process could bypass the gateway and
-its API keys.
+its API keys. It is also the key with which connections to both ports are signed.
 
 All members of a database need the same password, because followers forward it to the leader. It is
 derived from the database's TLS identity, which all members have, so it needs no storage,
@@ -14,6 +14,7 @@ from base64 import b64encode
 from contextlib import suppress
 from typing import Final
 
+from runtime.common.machine import signed_tcp
 from runtime.common.machine.directories import ReplicaFiles, write_atomic
 
 USER: Final = "torpor"
@@ -45,6 +46,7 @@ def authorization(password: str) -> str:
     return f"Basic {b64encode(f'{USER}:{password}'.encode()).decode()}"
 
 
-def url(address: str, password: str) -> str:
+def url(address: str, password: str, *, signed: bool) -> str:
     """Return rqlited's URL including the password. It must not be logged."""
-    return f"http://{USER}:{password}@{address}"
+    scheme = signed_tcp.SCHEME if signed else "http"
+    return f"{scheme}://{USER}:{password}@{address}"

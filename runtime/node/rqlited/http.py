@@ -20,7 +20,8 @@ import httptools
 import trio
 from attrs import frozen
 
-from runtime.common.machine import timeouts
+from runtime.common.machine import signed_tcp, timeouts
+from runtime.common.machine.ports import LOOPBACK
 from runtime.node.rqlited.credentials import authorization
 from runtime.node.rqlited.usage import Usage
 
@@ -89,6 +90,17 @@ class Store:
         return tuple(sorted(self.addresses))
 
 
+async def connect_locally(port: int, port_key: str) -> trio.SocketStream:
+    """Connect to one of the two loopback ports of an rqlited. Raises OSError."""
+    sock = trio.socket.from_stdlib_socket(signed_tcp.client(port, port_key))
+    try:
+        await sock.connect((LOOPBACK, port))
+    except BaseException:
+        sock.close()
+        raise
+    return trio.SocketStream(sock)
+
+
 class _Response:
     """Collects one response from the parser's callbacks."""
 
@@ -112,16 +124,17 @@ class RqliteHttp:
     :class:`RqliteError`. A request is retried only if it is a GET that has found its keep-alive
     connection closed."""
 
-    def __init__(self, host: str, port: int, password: str = "") -> None:
+    def __init__(self, port: int, password: str = "", port_key: str = "") -> None:
         self.password = password
         """The password of rqlited's HTTP port (:mod:`runtime.node.rqlited.credentials`)."""
+        self.port_key = port_key
+        """The key with which connections to both of its ports are signed, if they are."""
         self.usage = Usage()
         self.last_store: Store | None = None
         """What :meth:`store` has last returned."""
         self._paused_uses: int | None = None
         """The value of :attr:`Usage.uses` when ``last_store`` was fetched, or None if the process
         was not paused then. While the two are equal, ``last_store`` is still current."""
-        self._host = host
         self._port = port
         self._idle: list[trio.SocketStream] = []
 
@@ -243,17 +256,7 @@ class RqliteHttp:
             raise RqliteError(f"{method} {target.partition('?')[0]}: {error!r}") from error
 
     async def _connect(self) -> trio.SocketStream:
-        # This does not use open_tcp_stream, because the address needs neither a resolver nor a
-        # choice between IPv4 and IPv6.
-        sock = trio.socket.socket(
-            trio.socket.AF_INET6 if ":" in self._host else trio.socket.AF_INET
-        )
-        try:
-            await sock.connect((self._host, self._port))
-        except BaseException:
-            sock.close()
-            raise
-        return trio.SocketStream(sock)
+        return await connect_locally(self._port, self.port_key)
 
     async def _exchange(
         self, stream: trio.SocketStream, method: str, target: str, body: bytes, *, kept: bool
@@ -261,7 +264,7 @@ class RqliteHttp:
         """Send a request on ``stream``, and read the response. Returns None if the stream is a
         reused connection (``kept``) that was dead before any byte of the response arrived."""
         head = (
-            f"{method} {target} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\n"
+            f"{method} {target} HTTP/1.1\r\nHost: {LOOPBACK}:{self._port}\r\n"
             f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
             f"Authorization: {authorization(self.password)}\r\n\r\n"
         )

@@ -49,7 +49,7 @@ from runtime.common.pages.snapshot_files import (
 )
 from runtime.node.rqlited import bootstrap, credentials, orphans, raft_log, verification
 from runtime.node.rqlited.binary import Binary
-from runtime.node.rqlited.confinement import confinement
+from runtime.node.rqlited.confinement import confinement, protect_ports
 from runtime.node.rqlited.http import RqliteError, Store
 from runtime.node.rqlited.outcomes import DETAIL, Cause, Exit, OriginMissing, Ready, cause_of
 from runtime.node.rqlited.preparation import (
@@ -129,6 +129,7 @@ class ProcessConfig:
     long_log: int
     max_memory: int
     confine: bool
+    signs: bool
     secret: Callable[[], bytes]
     on_line: Callable[[str, str], None] | None
     on_leader: Callable[[StartSpec, str], None] | None
@@ -418,10 +419,11 @@ def _set_up_access(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
         run.secret = config.secret()
         identify(files, spec, run.secret)
         run.http.password = credentials.admit(files)
+        run.http.port_key = run.http.password if config.signs else ""
         if run.preparing.cancel_called:
             raise _NotStarted("killed", "before it was started")
         if config.relay is not None and spec.accepts:
-            route = Route(spec.raft_port, files.tls.read_text("ascii"))
+            route = Route(spec.raft_port, files.tls.read_text("ascii"), run.http.port_key)
             name = server_name(spec.incarnation)
             stack.enter_context(config.relay.route(name, route, run.usage))
         orphans.record(files, spec.run, str(config.binary.path), None)
@@ -451,6 +453,7 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
                 confinement(binary, files, spec) if config.confine else None,
                 arguments(binary, spec, config.timers, files.rqlite, files, join_within),
                 timer_slack=TIMER_SLACK,
+                prepare=partial(protect_ports, spec, run.http.port_key),
                 stdin=stdin,
                 stdout=subprocess.DEVNULL,
                 stderr=stderr_writer,
@@ -578,7 +581,7 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
         await run.snapshot(_READ_TIMEOUT)
     run.raft_bytes_at_snapshot = files.raft_log_bytes
     run.ready = True
-    url = credentials.url(f"{LOOPBACK}:{spec.http_port}", run.http.password)
+    url = credentials.url(f"{LOOPBACK}:{spec.http_port}", run.http.password, signed=config.signs)
     on_ready(Ready(url, store.fsm_index, store.voters, store.leads, run.process.pid, batches))
     if config.on_usage is not None:
         await run.usage.track(run.has_applied_log, partial(config.on_usage, spec))

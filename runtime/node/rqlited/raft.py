@@ -29,7 +29,7 @@ from runtime.common.machine.ports import LOOPBACK
 from runtime.common.pages.protobuf import delimited, integer
 from runtime.node.rqlited import raft_log
 from runtime.node.rqlited.credentials import USER
-from runtime.node.rqlited.http import RqliteError
+from runtime.node.rqlited.http import RqliteError, connect_locally
 from runtime.node.rqlited.outcomes import Reached
 from runtime.node.rqlited.running import Run, disconnect
 from runtime.node.rqlited.tls import server_name
@@ -121,11 +121,16 @@ def _context_of(run: Run) -> ssl.SSLContext:
 Stream = trio.SSLStream[trio.SocketStream]
 
 
-async def _connect(address: str, context: ssl.SSLContext, name: str, service: bytes) -> Stream:
-    """Connect to one service of the rqlited at this Raft address. Raises one of
-    ``_CONNECTION_ERRORS``."""
+async def _connect(
+    address: str, context: ssl.SSLContext, name: str, service: bytes, port_key: str = ""
+) -> Stream:
+    """Connect to one service of the rqlited at this Raft address. ``port_key`` is given only for
+    the signed port of a local rqlited. Raises one of ``_CONNECTION_ERRORS``."""
     host, _, port = address.rpartition(":")
-    plain = await trio.open_tcp_stream(host.strip("[]"), int(port))
+    if port_key:
+        plain = await connect_locally(int(port), port_key)
+    else:
+        plain = await trio.open_tcp_stream(host.strip("[]"), int(port))
     stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
     try:
         await stream.send_all(service)
@@ -137,7 +142,9 @@ async def _connect(address: str, context: ssl.SSLContext, name: str, service: by
 
 @asynccontextmanager
 async def _connected(run: Run, address: str, service: bytes) -> AsyncGenerator[Stream]:
-    stream = await _connect(address, _context_of(run), server_name(run.spec.incarnation), service)
+    name = server_name(run.spec.incarnation)
+    port_key = run.http.port_key if address == _own_address(run) else ""
+    stream = await _connect(address, _context_of(run), name, service, port_key)
     try:
         yield stream
     finally:

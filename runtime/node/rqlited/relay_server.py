@@ -35,7 +35,7 @@ from contextlib import ExitStack
 from typing import Final, NamedTuple
 
 from runtime.common.confinement import landlock, seccomp
-from runtime.common.machine import memory_files
+from runtime.common.machine import memory_files, signed_tcp
 from runtime.common.machine.ports import LOOPBACK
 from runtime.node.network.admission import Pending
 
@@ -76,6 +76,8 @@ class Route(NamedTuple):
     """The loopback port at which the database's rqlited listens for Raft."""
     identity: str
     """The private key and the certificate that all members of the database share, in PEM."""
+    port_key: str = ""
+    """The key with which connections to that port are signed, if they are."""
 
 
 class _Backend:
@@ -85,6 +87,7 @@ class _Backend:
     def __init__(self, name: str, route: Route) -> None:
         self.name = name
         self.port = route.port
+        self.port_key = route.port_key
         self.context = _context(route.identity)
         self.used_at = 0.0
         self.awaited_by: set[_Connection] = set()
@@ -336,8 +339,7 @@ class Server:
         the connection fails as if it had been refused."""
         connection.backend = backend
         self._note_use(connection, waits=True)
-        with socket.socket() as plain:
-            plain.setblocking(False)
+        with signed_tcp.create(backend.port_key) as plain:
             plain.connect_ex((LOOPBACK, backend.port))
             plain.getpeername()  # This raises an error unless the socket is connected.
             self._add(connection, plain, backend.context, backend.name)

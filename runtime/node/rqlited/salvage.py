@@ -7,21 +7,25 @@ from __future__ import annotations
 
 import fcntl
 import json
+import secrets
 import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Generator
-from contextlib import contextmanager
+from collections.abc import Callable, Generator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteRead
 from pathlib import Path
 from typing import Final
 
-import httpx
-
-from runtime.common.machine import lookup
+from runtime.common.confinement import private_ports
+from runtime.common.machine import lookup, signed_tcp
 from runtime.common.machine.directories import Directories, ReplicaFiles
 from runtime.common.machine.ports import LOOPBACK, free_port
 from runtime.node.rqlited.binary import Binary
+from runtime.node.rqlited.confinement import protect_ports
 from runtime.node.rqlited.preparation import (
     FOREIGN,
     StartSpec,
@@ -38,6 +42,8 @@ _POLL_S: Final = 0.05
 _CRASHED: Final = ("panic:", "fatal error:")
 """When a Go program crashes, the line that gives the cause begins with one of these. The stack
 trace follows that line."""
+
+_Get = Callable[[str, float], AbstractContextManager[HTTPResponse]]
 
 
 class SalvageFailed(Exception):
@@ -86,56 +92,58 @@ def replay(binary: Binary, directory: Path, file: Path) -> int:
 
 def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -> int:
     command = arguments(binary, spec, Timers(0.25), files.rqlite, None)
+    port_key = "" if private_ports.obstacle() else secrets.token_hex()
     with (files.temporary / "log").open("w+b") as log:
-        process = subprocess.Popen(
-            command,
-            stdout=log,
-            stderr=log,
-            env=environment(files.temporary),
-            cwd=files.path,
-        )
+
+        def spawn() -> subprocess.Popen[bytes]:
+            protect_ports(spec, port_key)
+            variables = environment(files.temporary)
+            return subprocess.Popen(command, stdout=log, stderr=log, env=variables, cwd=files.path)
+
+        with ThreadPoolExecutor(1) as throwaway:
+            process = throwaway.submit(spawn).result()
+        get = partial(_get, spec.http_port, port_key)
         try:
-            _wait_until_ready(process, spec.http_port, log.name)
-            return _download_backup(spec.http_port, file)
-        except httpx.TransportError as error:
+            _wait_until_ready(process, get, log.name)
+            return _download_backup(get, file)
+        except (ConnectionError, TimeoutError, HTTPException) as error:
             raise SalvageFailed(f"rqlited has not written the whole database: {error}") from None
         finally:
             process.kill()
             process.wait()
 
 
-def _wait_until_ready(process: subprocess.Popen[bytes], http: int, log: str) -> None:
+@contextmanager
+def _get(port: int, port_key: str, path: str, within: float) -> Generator[HTTPResponse]:
+    """Send a GET to rqlited, and yield its response. httpx cannot sign a connection."""
+    with closing(HTTPConnection(LOOPBACK, port)) as connection:
+        connection.sock = signed_tcp.client(port, port_key)
+        connection.sock.settimeout(within)
+        connection.sock.connect((LOOPBACK, port))
+        connection.request("GET", path)
+        with connection.getresponse() as response:
+            yield response
+
+
+def _wait_until_ready(process: subprocess.Popen[bytes], get: _Get, log: str) -> None:
     deadline = time.monotonic() + _STARTED_WITHIN_S
     while time.monotonic() < deadline:
         if process.poll() is not None:
             lines = Path(log).read_text("utf-8", "replace").strip().split("\n")
             cause = next((line for line in lines if line.startswith(_CRASHED)), lines[-1])[:300]
             raise SalvageFailed(f"rqlited does not start on this copy, it may be damaged: {cause}")
-        try:
-            if (
-                httpx.get(
-                    f"http://{LOOPBACK}:{http}/readyz", timeout=1, trust_env=False
-                ).status_code
-                == 200
-            ):
+        with suppress(OSError, HTTPException), get("/readyz", 1) as response:
+            if response.status == 200:
                 return
-        except httpx.TransportError:
-            pass
         time.sleep(_POLL_S)
     raise SalvageFailed(f"rqlited was not ready within {_STARTED_WITHIN_S:g} s")
 
 
-def _download_backup(http: int, file: Path) -> int:
-    size = 0
-    with (
-        file.open("xb") as into,
-        httpx.stream(
-            "GET", f"http://{LOOPBACK}:{http}/db/backup", timeout=_WRITTEN_WITHIN_S, trust_env=False
-        ) as response,
-    ):
-        if response.status_code != 200:
-            raise SalvageFailed(f"rqlited rejected the backup: {response.read()[:300]!r}")
-        for piece in response.iter_bytes():
-            into.write(piece)
-            size += len(piece)
-    return size
+def _download_backup(get: _Get, file: Path) -> int:
+    with file.open("xb") as into, get("/db/backup", _WRITTEN_WITHIN_S) as response:
+        if response.status != 200:
+            raise SalvageFailed(f"rqlited rejected the backup: {response.read(300)!r}")
+        shutil.copyfileobj(response, into)
+        if response.length:  # Only a chunked response raises this by itself.
+            raise IncompleteRead(b"", response.length)
+        return into.tell()

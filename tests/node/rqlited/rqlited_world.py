@@ -133,7 +133,8 @@ class Run:
 
     def client(self) -> Client:
         password = credentials.password_of(self.files)
-        return Client("127.0.0.1", self.spec.http_port, password)
+        port_key = password if self.supervisor.config.signs else ""
+        return Client(self.spec.http_port, password, port_key)
 
     async def writer_state(self, level: Level = "weak") -> WriterState:
         async with self.client() as client:
@@ -156,7 +157,9 @@ class Run:
         """Send statements as a worker does: to this member, or to the Raft address ``leader``.
         Raises :class:`RqliteError`."""
         password = password or credentials.password_of(self.files)
-        url = credentials.url(f"127.0.0.1:{self.spec.http_port}", password)
+        url = credentials.url(
+            f"127.0.0.1:{self.spec.http_port}", password, signed=self.supervisor.config.signs
+        )
         name = tls.server_name(self.spec.incarnation)
         target = RaftTarget(RaftPort(self.spec.raft_port, str(self.files.tls), name), leader)
 
@@ -306,6 +309,8 @@ async def world(
         directories,
         heartbeat_timeout=heartbeat,
         confine=confinement_status().confine if confine is None else confine,
+        # Without a relay, members connect to each other directly, and rqlited cannot sign.
+        signs=relay is not None and confinement_status().signs,
         secret=lambda: SECRET,
         on_line=on_line,
         reserve=reserve,

@@ -16,6 +16,7 @@ import trio
 
 from runtime.common.confinement import confined_start, landlock
 from runtime.common.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
+from runtime.common.machine import signed_tcp
 from runtime.common.settings.load import load
 from runtime.node.rqlited import confinement as rqlited_confined
 from runtime.node.rqlited.confinement import CannotConfine, choose
@@ -222,3 +223,15 @@ def test_R61_required_confinement_that_is_unavailable_gives_a_one_line_error(
         choose("require", binary())
     assert "\n" not in str(cannot.value)
     assert load(None, ["rqlite.confine=require"]).rqlite.confine == "require"
+
+
+def test_kernel_without_tcp_signatures_is_reported_or_rejected(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert choose("off", binary()).signs
+    monkeypatch.setattr(signed_tcp, "_TCP_MD5SIG_EXT", 2**20)  # no such option
+    status = choose("auto", binary())
+    assert (status.confine, status.signs) == (True, False)
+    assert "rejects TCP signatures" in status.unsigned_because
+    with pytest.raises(CannotConfine, match="is require, but the kernel rejects TCP signatures"):
+        choose("require", binary())

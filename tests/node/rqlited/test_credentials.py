@@ -92,4 +92,7 @@ async def test_members_accept_forwarded_requests_and_reject_the_password_of_anot
         await g.insert(1, follower)  # which passes it on
         assert await g.rows(follower) == [1]
         foreign = credentials.password_of(two.runs[0].files)
-        assert await statuses(g.runs[leader], auth=(credentials.USER, foreign)) == {401}
+        async with g.runs[leader].client() as client:
+            client.password = foreign
+            for method, target in ENDPOINTS:
+                assert (await client.request(method, target, 20, b'["SELECT 1"]')).status == 401

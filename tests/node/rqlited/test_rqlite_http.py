@@ -99,13 +99,13 @@ async def test_server_that_is_not_rqlited_gives_an_error_within_the_timeout(
     async with trio.open_nursery() as nursery:
         listeners = await nursery.start(partial(trio.serve_tcp, host="127.0.0.1"), serve, 0)
         port = listeners[0].socket.getsockname()[1]
-        async with RqliteHttp("127.0.0.1", port) as client:
+        async with RqliteHttp(port) as client:
             with pytest.raises(RqliteError, match=text):
                 await client.store(0.2 if not said or len(said) < 100 else 5)
         nursery.cancel_scope.cancel()
 
 
 async def test_a_closed_port_is_an_error() -> None:
-    async with RqliteHttp("127.0.0.1", 1) as client:
+    async with RqliteHttp(1) as client:
         with pytest.raises(RqliteError, match="ConnectionRefused"):
             await client.strong_read(1)

@@ -21,6 +21,7 @@ from functools import partial
 from typing import Final
 
 from runtime.common.channel.frames import RaftPort
+from runtime.common.machine import signed_tcp
 from runtime.common.pages.protobuf import delimited
 from runtime.gateway.database.upstream.connection import (
     Connection,
@@ -96,6 +97,7 @@ class Upstream:
 
         Args:
             url: ``http://[user:password@]host:port``, which names the local rqlited for any target.
+                With the scheme :data:`signed_tcp.SCHEME`, connections to it are signed.
             until: The deadline, in loop time. A timeout or cancellation closes the connection.
             done: If this is given, a timeout or cancellation leaves the connection open. It is
                 called when the server has finished the request, or will never get it.
@@ -188,17 +190,20 @@ class Upstream:
                 connection.abort()
 
     def _create_pool(self, url: str, raft: RaftTarget | None) -> Pool:
-        credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
+        scheme, _, location = url.partition("://")
+        credentials, _, address = location.rstrip("/").rpartition("@")
+        user, _, password = credentials.partition(":")
         if raft is None:
             common = b"Host: %b\r\n" % address.encode()
             if credentials:
                 common += b"Authorization: Basic %b\r\n" % b64encode(credentials.encode())
         else:
-            user, _, password = credentials.encode().partition(b":")
-            common = delimited(4, delimited(1, user), delimited(2, password))
+            common = delimited(4, delimited(1, user.encode()), delimited(2, password.encode()))
             address = raft.leader or f"{address.rpartition(':')[0]}:{raft.local.port}"
         host, _, port = address.rpartition(":")
-        pool = Pool(url, host, int(port), common, self._connections, raft)
+        is_local = raft is None or not raft.leader
+        port_key = password if is_local and scheme == signed_tcp.SCHEME else ""
+        pool = Pool(url, host, int(port), common, self._connections, raft, port_key)
         self._pools.setdefault(url, {})[raft] = pool
         return pool
 
@@ -243,16 +248,23 @@ class Upstream:
         return connection
 
     async def _connect(self, pool: Pool) -> tuple[asyncio.Transport, Connection]:
-        host = pool.host.strip("[]")
-        raft = pool.raft
-        if raft is None:
-            return await self._loop.create_connection(HttpConnection, host, pool.port)
-        make = partial(RaftConnection, remote=bool(raft.leader))
-        context = _tls_context(raft.local) if raft.local.identity else None
-        name = raft.local.server_name or None
-        return await self._loop.create_connection(
-            make, host, pool.port, ssl=context, server_hostname=name
-        )
+        make: Callable[[], Connection] = HttpConnection
+        context = None
+        name = None
+        if (raft := pool.raft) is not None:
+            make = partial(RaftConnection, remote=bool(raft.leader))
+            context = _tls_context(raft.local) if raft.local.identity else None
+            name = raft.local.server_name or None
+        connect = partial(self._loop.create_connection, make, ssl=context, server_hostname=name)
+        if not pool.port_key:
+            return await connect(pool.host.strip("[]"), pool.port)
+        signed = signed_tcp.client(pool.port, pool.port_key)
+        try:
+            await self._loop.sock_connect(signed, (pool.host, pool.port))
+        except BaseException:
+            signed.close()
+            raise
+        return await connect(sock=signed)
 
 
 def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:

@@ -26,6 +26,8 @@ class Pool:
     """The number of slots, which is the maximum number of connections that are in use at a time."""
     raft: RaftTarget | None = None
     """The Raft port to which this pool connects, or None if it connects to the HTTP port."""
+    port_key: str = field(default="", repr=False)
+    """The key with which connections to that port are signed, if they are."""
     idle: list[Connection] = field(factory=list[Connection], init=False)
     _taken: int = field(default=0, init=False)
     _waiting: deque[asyncio.Future[None]] = field(factory=deque[asyncio.Future[None]], init=False)
