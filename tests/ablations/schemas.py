@@ -26,6 +26,10 @@ def _returning(result: object) -> Callable[..., Awaitable[object]]:
     return method
 
 
+def _always(*_: object) -> bool:
+    return True
+
+
 def _target_that_a_pause_lowers(migration_set: MigrationSet) -> int:
     return migration_set.allowed if migration_set.is_released else migration_set.previous
 
@@ -37,6 +41,7 @@ ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "first set without all nodes": replaced(SetStore, "_announce_to_all", _returning(None)),
     "no file": replaced(SetStore, "_save", _returning(True)),
     "no rows from other nodes": replaced(SetStore, "pull", _returning(False)),
+    "rows of any age": replaced(SetStore, "_may_lack", _always),
     "no last wave": replaced(changes, "_REST_SINCE", 1000),
     "pause lowers the target": replaced(
         MigrationSet, "target", property(_target_that_a_pause_lowers)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 from collections.abc import Awaitable, Callable
 from contextlib import closing
@@ -11,8 +12,9 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from runtime.common.machine import state_files
 from runtime.common.requests.problems import ApiError
-from runtime.node.migrations import rollouts
+from runtime.node.migrations import rollouts, store
 from runtime.node.migrations.store import SetStore
 from tests.ablations.schemas import ABLATIONS
 from tests.simulation.deploy import NO_EARLY_WAVES, Absence, Deploy, Sequel
@@ -96,6 +98,35 @@ async def return_while_the_sets_are_unavailable(life):
         await served_by_each_node(life)
 
 
+async def older_copy_of_another_node_is_not_taken(life):
+    await life._machine(2).stop()
+    await trio.sleep(40)
+    await life.migrate(0)
+    with without_the_database_of_the_sets():
+        await life._machine(2).start()
+        await life._until_formed()
+        await life._machine(1).stop()
+        await trio.sleep(5)
+        listed = await life._request(0, "GET admin/migration/list")
+    targets = [status["target"] for status in listed.body.get("items", ())]
+    assert targets == [life._migrations], "the set has gone back"
+
+
+async def node_that_cannot_write_its_file_confirms_nothing(life):
+    write = state_files.write_atomic
+
+    def fail_on_one_machine(path, *arguments, **options):
+        if path == life._machine(2).directories.data_dir / store.FILE:
+            raise OSError(errno.EIO, "Input/output error")
+        write(path, *arguments, **options)
+
+    with patch.object(state_files, "write_atomic", fail_on_one_machine):
+        response = await life._request(
+            0, "POST admin/migration/push", match="other*", files=life.folder
+        )
+    assert response.problem == "unavailable"
+
+
 async def session_that_begins_during_the_waves_gets_the_schema(life):
     await life.put_to_sleep("t0")
     step = {"database": "t0"}
@@ -146,10 +177,12 @@ SCENES = {
     "first set without all nodes": (first_set_waits_for_all_nodes, "the push was accepted"),
     "no file": (restart_while_the_sets_are_unavailable, "it is not served"),
     "no rows from other nodes": (return_while_the_sets_are_unavailable, "it is not served"),
+    "rows of any age": (older_copy_of_another_node_is_not_taken, "the set has gone back"),
     "no last wave": (session_that_begins_during_the_waves_gets_the_schema, "the old schema"),
     "long polls go on": (long_poll_ends_with_an_undo, "waited for its timeout"),
 }
 """For each ablation, a scene and the error that it then has."""
+FIRST_PUSHES = (first_set_waits_for_all_nodes, node_that_cannot_write_its_file_confirms_nothing)
 DEPLOYS = {
     "no lease": (deploy("frozen", "write"), "where SQLite has"),
     "shown before it has settled": (deploy("deaf", "write"), "a schema has gone back"),
@@ -162,10 +195,10 @@ DEPLOYS = {
 
 
 def play_scene(scene):
-    play(scene, migrates=scene is not first_set_waits_for_all_nodes)
+    play(scene, migrates=scene not in FIRST_PUSHES)
 
 
-@pytest.mark.parametrize("scene", [scene for scene, _ in SCENES.values()])
+@pytest.mark.parametrize("scene", [*(scene for scene, _ in SCENES.values()), FIRST_PUSHES[1]])
 def test_P83_scene_holds(scene):
     play_scene(scene)
 
