@@ -42,7 +42,7 @@ def lines(file: BinaryIO, *, keep_mark: bool = False) -> Iterator[str]:
             if "\0" in line:
                 raise NotText(number, _NOT_UTF_8)
             # To SQLite such a file is one line, so its first comment would hide all that follows.
-            if number == 1 and not line.endswith("\n") and "\r" in line.rstrip():
+            if number == 1 and "\r" in line.rstrip():
                 raise NotText(number, _ONLY_CR)
             yield line
 

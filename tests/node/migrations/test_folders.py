@@ -157,6 +157,7 @@ def test_hash_for_a_tools_table_covers_the_byte_order_mark(tmp_path: Path) -> No
     [
         (f"{UP};\n-- Zoë".encode("cp1252"), "line 2 is not UTF-8 text: save"),
         (f"-- Notes\r{UP};".encode(), "line 1 ends with a carriage return alone: save"),
+        (f"-- Notes\r{UP};\r\n".encode(), "line 1 ends with a carriage return alone: save"),
     ],
 )
 def test_file_that_would_be_misread_is_rejected_with_its_line(
