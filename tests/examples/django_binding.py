@@ -7,6 +7,7 @@ import asyncio
 import pickle
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import nullcontext
+from functools import partial
 from importlib import import_module
 from multiprocessing import get_context
 from threading import Thread
@@ -301,6 +302,10 @@ def test_signatures_tokens_and_messages_are_valid_only_in_their_tenant():
                 signing.loads(signed)
 
 
+def fork(source, name):
+    connection.torpor.database(source).fork(name)
+
+
 def sign_up_by_hand(name):
     connection.torpor.database(name).create()
     call_command("migrate_tenants")
@@ -308,8 +313,8 @@ def sign_up_by_hand(name):
 
 @pytest.mark.parametrize(
     "sign_up",
-    [create_tenant, sign_up_by_hand, lambda name: connection.torpor.database("t-a").fork(name)],
-    ids=["create_tenant", "create", "fork"],
+    [create_tenant, sign_up_by_hand, partial(fork, "t-a"), partial(fork, "main")],
+    ids=["create_tenant", "create", "fork of a tenant", "tables without a view"],
 )
 def test_tenant_gets_no_signature_or_cached_value_of_an_earlier_one_with_its_name(sign_up):
     sign_up("t-again")
@@ -320,16 +325,29 @@ def test_tenant_gets_no_signature_or_cached_value_of_an_earlier_one_with_its_nam
         assert (signing.loads(signed), cache.get("key")) == ("first", "first")
     drop_tenant("t-again")
     sign_up("t-again")
-    with tenant("t-again"):
-        assert cache.get("key") is None
-        with pytest.raises(signing.BadSignature):
-            signing.loads(signed)
+    for _ in range(2):
+        with tenant("t-again"):
+            assert cache.get("key") is None
+            with pytest.raises(signing.BadSignature):
+                signing.loads(signed)
+        call_command("migrate_tenants")
     drop_tenant("t-again")
 
 
-def test_tenant_without_a_stored_identity_keeps_its_signatures():
+def test_block_that_replaces_its_tenant_gets_none_of_its_cached_values():
+    create_tenant("t-again")
+    with tenant("t-again"):
+        cache.set("key", "first")
+        drop_tenant("t-again")
+        create_tenant("t-again")
+        assert cache.get("key") is None
+    drop_tenant("t-again")
+
+
+def test_tenant_of_a_project_without_stored_identities_keeps_its_signatures():
     create_tenant("t-old")
-    connection.torpor.database("t-old").execute("DROP VIEW torpor_tenant")
+    for name in ("t-old", "main-template"):
+        connection.torpor.database(name).execute("DROP VIEW torpor_tenant")
     for _ in range(2):
         with tenant("t-old"):
             assert cache.make_key("key") == "default=t-old/:1:key"

@@ -28,8 +28,8 @@ from torpor.blocking import Client
 from torpor.django import diagnosis, scope
 from torpor.django.client import DatabaseClient
 from torpor.django.creation import IS_TEST, DatabaseCreation
+from torpor.django.identity import template_of
 from torpor.django.operations import DatabaseOperations
-from torpor.django.tenants import template_of
 from torpor.dsn import Dsn, parse_dsn
 from torpor.shared import SharedClient, trusting
 

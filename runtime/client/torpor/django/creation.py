@@ -16,7 +16,7 @@ from typing import Any, Final
 from django.conf import settings
 from django.db.backends.base.creation import BaseDatabaseCreation
 
-from torpor.django.tenants import template_of
+from torpor.django.identity import template_of
 from torpor.errors import NoSuchDatabase
 
 IS_TEST: Final = "TORPOR_IS_TEST"

@@ -4,6 +4,10 @@ not accept.
 A tenant's *identity* is the id that its database had when it became a tenant. A request for that id
 would cost each page a round trip, so the database stores it in a view, which the page cache can
 read. The view also has the database's name, because a fork copies it.
+
+The tenants that a project had before it got these views keep an empty identity, so that their
+signatures stay valid. The template gets its view after all of them, and so marks the point from
+which a database without a view, such as an import, is a new tenant.
 """
 
 # Django carries no annotations.
@@ -19,13 +23,35 @@ VIEW: Final = "torpor_tenant"
 
 
 def read(connection: Any, tenant: str) -> str:
-    """Return a tenant's identity. It is empty if the tenant is older than its view, so that its
-    signatures stay valid. Raises :class:`torpor.dbapi.Error` and :class:`torpor.TorporError`."""
+    """Return a tenant's identity. Raises :class:`torpor.dbapi.Error` and
+    :class:`torpor.TorporError`."""
     stored_for, identity = _stored(connection, tenant)
     database = connection.database_of(tenant)
-    if stored_for in ("", database):
+    if stored_for == database:
         return identity
+    if not stored_for and not _template_has_view(connection):
+        return ""
     return connection.torpor.database(database).info().id
+
+
+def is_missing(error: dbapi.Error) -> bool:
+    return error.problem is not None and error.problem.type == "no-such-database"
+
+
+def _template_has_view(connection: Any) -> bool:
+    try:
+        stored_for, _ = _stored(connection, template_of(connection))
+    except dbapi.Error as error:
+        if not is_missing(error):
+            raise
+        return False
+    return bool(stored_for)
+
+
+def template_of(connection: Any) -> str:
+    """Return the name to pass to :func:`tenant` in order to reach the template, the database of
+    which new tenants are forks."""
+    return "template" if connection.database_of("") else f"{connection.address.database}-template"
 
 
 def _stored(connection: Any, tenant: str) -> tuple[str, str]:
@@ -48,8 +74,6 @@ def store(connection: Any, tenant: str, identity: str) -> None:
 
 def store_if_missing(connection: Any, tenant: str) -> None:
     """Give a view of its own to a tenant that ``create_tenant`` has not made."""
-    database = connection.torpor.database(connection.database_of(tenant))
     stored_for, _ = _stored(connection, tenant)
-    if stored_for != database.name:
-        has_no_past = bool(stored_for) or not database.schema().tables
-        store(connection, tenant, database.info().id if has_no_past else "")
+    if stored_for != connection.database_of(tenant):
+        store(connection, tenant, read(connection, tenant))

@@ -46,7 +46,7 @@ class _Scope:
     """The stack frame of the import that was running when the ``tenant()`` block was entered, or
     None."""
     caches: dict[str, dict[Any, Any]] = Factory(dict)
-    identities: dict[str, str] = Factory(dict)
+    identities: dict[str, str | dbapi.Error] = Factory(dict)
     """The identities of the tenants that the block has read, by alias."""
 
 
@@ -133,20 +133,22 @@ def _identity_of(alias: str, name: str) -> str:
         try:
             identities[alias] = identity.read(connections[alias], name)
         except dbapi.Error as error:
-            if not is_missing(error):
+            if not identity.is_missing(error):
                 raise
             return "missing"  # The block may yet create the tenant, so this is not kept.
-    return identities[alias]
+    if isinstance(own := identities[alias], dbapi.Error):
+        raise own
+    return own
 
 
-def is_missing(error: dbapi.Error) -> bool:
-    return error.problem is not None and error.problem.type == "no-such-database"
+def remember_identity(own: str | dbapi.Error) -> None:
+    """Give the current block the default alias's identity, or the error of its read. Another read
+    would block the event loop of an asynchronous view, and with it all other tenants."""
+    _scope.get().identities[DEFAULT_DB_ALIAS] = own
 
 
-def remember_identity(own: str | None) -> None:
-    """Save the current block a read of the default alias's identity, unless ``own`` is None."""
-    if own is not None:
-        _scope.get().identities[DEFAULT_DB_ALIAS] = own
+def forget_identities() -> None:
+    _scope.get().identities.clear()
 
 
 def spanning_transaction_error() -> TransactionManagementError:

@@ -20,7 +20,8 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
 from torpor.django import identity
-from torpor.django.scope import NO_PATTERN, is_missing
+from torpor.django.identity import is_missing, template_of
+from torpor.django.scope import NO_PATTERN, forget_identities
 from torpor.errors import NoSuchDatabase
 
 
@@ -44,6 +45,7 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
         raise ImproperlyConfigured(
             f"the database {template} does not exist: run `manage.py migrate_tenants` first"
         ) from None
+    forget_identities()
     identity.store(connection, name, fork.id)
 
 
@@ -80,9 +82,9 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
     return True
 
 
-def identity_for_page(name: str) -> str | None:
-    """Return the identity of a tenant of the default alias, or None if it cannot be read now. The
-    read gets the page cache's lease, which the page's first query would otherwise have to request.
+def identity_for_page(name: str) -> str | dbapi.Error:
+    """Return the identity of a tenant of the default alias, or the error of its read. That read
+    gets the page cache's lease, which the page's first query would otherwise have to request.
     Raises LookupError if there is no such tenant."""
     connection = _connection(DEFAULT_DB_ALIAS)
     if is_tenant(name, connection):
@@ -91,14 +93,8 @@ def identity_for_page(name: str) -> str | None:
         except dbapi.Error as error:
             # After another error the view still runs, because it may need no query.
             if not is_missing(error) and exists(name):
-                return None
+                return error
     raise LookupError(name)
-
-
-def template_of(connection: Any) -> str:
-    """Return the name to pass to :func:`tenant` in order to reach the template, the database of
-    which new tenants are forks."""
-    return "template" if connection.database_of("") else f"{connection.address.database}-template"
 
 
 def _connection(using: str) -> Any:

@@ -19,7 +19,7 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from torpor.django import identity
 from torpor.django.scope import tenant
-from torpor.django.tenants import exists, list_tenants, template_of
+from torpor.django.tenants import exists, list_tenants
 
 
 class _AtomicMigrate(migrate.Command):
@@ -73,9 +73,8 @@ class Command(BaseCommand):
         # Migrate the project's own database and the template first. A migration that fails on
         # either would fail on all tenants, so its error ends the command.
         self._migrate(None, options)
-        template = template_of(connections[using])
+        template = identity.template_of(connections[using])
         self._migrate(template, options)
-        identity.store_if_missing(connections[using], template)
 
         # List the tenants again at the end, because one may have been forked from the old template.
         tried = set[str]()
@@ -96,6 +95,7 @@ class Command(BaseCommand):
             raise CommandError(
                 f"{len(failed)} of {total} tenants have failed. Fix them, and run this again"
             )
+        identity.store_if_missing(connections[using], template)
         self.stdout.write(f"Done. Tenants: {total}.")
 
     def _migrate(self, name: str | None, options: dict[str, Any]) -> None:
