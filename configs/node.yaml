@@ -98,7 +98,6 @@ security:
   #   application_claim: app    # the names of the claims with a token's application, scope and database
   #   scope_claim: scope
   #   database_claim: database
-  #   require_database_claim: false  # true: reject a token without a database claim, which would open all databases
   cluster_secret_file: ""       # to join without a token: a copy of identity/cluster.secret from any node of the cluster, mode 0600
 
 metrics:

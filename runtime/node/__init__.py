@@ -5,6 +5,7 @@
 - ``command`` parses the arguments, and ``life`` runs the process's startup and shutdown.
   ``setup`` makes the data directory of a new node, and ``systemd`` reports that it has started.
 - ``store`` keeps what must survive a restart, and ``version_file`` says which releases may use it.
+  ``offline_upgrade`` keeps a node from being upgraded alone, if all nodes have to stop for that.
 - ``recorder`` and ``checkpoints`` are the flight recorder.
 - ``housekeeping`` finds data that no database uses, and ``rolled_back`` marks a data directory that
   was rolled back to an older state, as by the restore of a disk snapshot.
