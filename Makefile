@@ -14,13 +14,13 @@ SEED ?= 1
 JOBS ?= 2
 MINUTES ?= 4
 SAMPLE ?= 50
+NEXT ?= python3.15
 
 # Packages are installed from wheels. Two pure-Python packages have none, and are built by tools whose versions are locked too.
 INSTALL := $(UV) pip install --quiet --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
 
 # TORPOR installs the server and the client from this tree in editable mode, which provides the command and the package `torpor`.
-PROJECTS := pyproject.toml runtime/client/pyproject.toml
-TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable . --editable runtime/client
+TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable .
 
 # COMPUTE runs the tests that only compute, spread over JOBS processes. REAL runs the tests with real nodes.
 # The two kinds never run together, because Raft loses its leaders on a machine that is short of CPU time.
@@ -28,7 +28,8 @@ TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints
 # tests/conftest.py gives them.
 BY_TEST := -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
 COMPUTE := $(PY) $(BY_TEST)
-REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
+BY_FILE := -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
+REAL := $(PY) $(BY_FILE)
 
 # Pages are wrapped at 100 columns, like the code. Generated pages are not formatted.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
@@ -44,7 +45,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow test-oldest test-next test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help:
 	@sed -n -e 's/^##@ /\n/p' -e 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 26
@@ -108,6 +109,10 @@ FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutor
 
 test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
 	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) $(BY_TEST) $(FRAMEWORKS)
+
+test-next: dev $(VENV)/.next ## The smoke tests and the client's tests on the next Python (NEXT=python3.15)
+	TORPOR_RQLITED=$$($(PY) -c "from runtime.node.rqlited.binary import find_binary; print(find_binary().path)") \
+		$(VENV)/next/bin/python $(BY_FILE) tests/test_smoke.py tests/client $(ARGS)
 
 ##@ Longer checks that only compute
 
@@ -183,11 +188,14 @@ lock: $(UV) ## Regenerate the lock files from pyproject.toml (UPGRADE=1: with th
 
 ##@ Building and cleaning
 
-dist: install ## Build the source distributions and the wheels, which include rqlited, into dist/ (for `pip install dist/*.whl`)
-	rm -rf dist
-	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes
-	$(UV) build --quiet --sdist --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir dist runtime/client
-	$(PY) configs/install/wheels.py dist
+DIST := dist
+BUILD := $(UV) build --quiet --python $(PY) --build-constraints $(LOCK)/build.txt --require-hashes --out-dir $(DIST)
+
+dist: $(UV) ## Build Torpor's wheel and source distribution, and the client's, into dist/, with the locked versions as constraints.txt
+	rm -rf $(DIST)
+	$(BUILD)
+	$(BUILD) runtime/client
+	sed -n 's/ \\$$//; /^[a-z].*==/p' $(LOCK)/run.txt > $(DIST)/constraints.txt
 
 clean: ## Remove what tests, tools and demos left
 	rm -rf .pytest_cache .ruff_cache .hypothesis .import_linter_cache dist
@@ -204,21 +212,28 @@ dev: $(VENV)/.dev rqlited
 $(UV): $(LOCK)/uv.txt .python-version
 	@$(LOCK)/venv.sh $(VENV)
 
-$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/build.txt $(PROJECTS) $(UV)
+$(VENV)/.run: $(LOCK)/run.txt $(LOCK)/libp2p.txt $(LOCK)/build.txt pyproject.toml $(UV)
 	@echo "torpor: installing the locked packages"
-	@$(INSTALL) --requirement $<
+	@$(INSTALL) --requirement $< --requirement $(LOCK)/libp2p.txt
 	@$(TORPOR)
 	@touch $@
 
-$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) $(UV)
+$(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/libp2p.txt $(LOCK)/build.txt pyproject.toml $(UV)
 	@echo "torpor: installing the locked packages and the tools of make test"
-	@$(INSTALL) --requirement $<
+	@$(INSTALL) --requirement $< --requirement $(LOCK)/libp2p.txt
 	@$(TORPOR)
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs # libp2p's trio_typing brings them: of 2022, they hide trio's own types
 	@touch $(VENV)/.run $@
 
 $(VENV)/.oldest: $(LOCK)/oldest.txt $(UV)
 	@$(INSTALL) --target $(VENV)/oldest --requirement $<
+	@touch $@
+
+# Where the C library is older than orjson's wheel for this Python needs, orjson is built with Rust.
+$(VENV)/.next: $(LOCK)/next.txt $(LOCK)/libp2p.txt pyproject.toml $(UV)
+	@$(UV) venv --quiet --clear --python $(NEXT) $(VENV)/next
+	@$(UV) pip install --quiet --compile-bytecode --python $(VENV)/next --no-deps --require-hashes --requirement $< --requirement $(LOCK)/libp2p.txt
+	@$(UV) pip install --quiet --python $(VENV)/next --no-deps --build-constraints $(LOCK)/build.txt --editable .
 	@touch $@
 
 # The documentation site is built in an environment of its own, so that its packages' versions need not agree with those of the node.
@@ -228,7 +243,7 @@ $(VENV)/.docs: $(LOCK)/docs.txt $(UV)
 	@touch $@
 
 rqlited: $(UV)
-	@configs/rqlited/provide.sh $(VENV)
+	@configs/rqlited/provide.sh $(VENV) $(PY)
 
 disk-tools:
 	@configs/tools/disk-tools.sh

@@ -1,8 +1,7 @@
 """Getting started works when it is pasted from top to bottom. Nothing in its commands is replaced.
 
-No test has a container engine, so the node runs with the command and the environment that the
-Compose file gives to its container. ``tests/wheels/test_wheels.py`` runs the image's steps, which
-are also those of the page's last block."""
+``tests/wheels/test_wheels.py`` runs the installation and the image's steps, so here the node is
+that of this tree."""
 
 from __future__ import annotations
 
@@ -23,24 +22,25 @@ pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 
 def test_getting_started_can_be_pasted_into_one_shell(tmp_path: Path) -> None:
-    starts, *pasted, installs = (block.text for block in blocks() if block.page == FIRST_PAGE)
-    assert installs.startswith("make dist")
-    compose_file = ROOT / starts.removeprefix("docker compose -f ").removesuffix(" up\n")
+    starts, *pasted, container = (block.text for block in blocks() if block.page == FIRST_PAGE)
+    *_, installs, up = starts.splitlines()
+    assert installs == "pip install ."
+    compose_file = ROOT / container.removeprefix("docker compose -f ").removesuffix(" up\n")
     (service,) = yaml.safe_load(compose_file.read_text())["services"].values()
     build = service["build"]
     assert (compose_file.parent / build["context"] / build["dockerfile"]).exists()
     assert service["ports"] == ["127.0.0.1:8080:8080"]
+    assert f"TORPOR_KEY={service['environment']['TORPOR_KEY']}" in up.split()
 
     clone = tmp_path / "torpor"
     shutil.copytree(ROOT / "runtime/client", clone / "runtime/client")
     machine = {name: value for name, value in os.environ.items() if not name.startswith("TORPOR_")}
     machine |= {"XDG_DATA_HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path)}
     machine["PATH"] = f"{TOOLS}/bin:{sys.prefix}/bin:{os.environ['PATH']}"
-    inside = os.environ | service["environment"] | {"XDG_DATA_HOME": str(tmp_path / "volume")}
-    command = [f"{sys.prefix}/bin/torpor", *service["command"].split()]
+    command = ["env", *up.split()]
     with (
         default_ports(),
-        subprocess.Popen(command, env=inside, stdout=subprocess.PIPE, text=True) as node,
+        subprocess.Popen(command, env=machine, stdout=subprocess.PIPE, text=True) as node,
     ):
         try:
             assert node.stdout is not None

@@ -18,9 +18,9 @@ STARTS = """\
 make run     # try it: three temporary nodes
 make test    # check it: a few minutes, with smoke tests on three real nodes
 """
-IN_DOCKER = "docker compose -f configs/install/try.yaml up\n"
+INSTALLS = "pip install . && torpor up\n"
 NOT_HERE = {
-    IN_DOCKER: "no engine runs here, so tests/wheels/test_wheels.py runs the image's commands",
+    INSTALLS: "tests/wheels/test_wheels.py runs it",
     STARTS: "tests/cli/demo/test_demo.py runs the first, and CI the second",
 }
 ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, FIRST_PAGE, MACHINES_PAGE)

@@ -1,4 +1,4 @@
-"""Machines in network namespaces, which have the installed wheels and nothing else of Torpor.
+"""Machines in network namespaces, which have the installed wheel and nothing else of Torpor.
 
 ``python -m tests.wheels.hosts STORY ROOT`` needs private namespaces for the network and for pids;
 see ``test_wheels.py``. The machines have the addresses and ports that the reader sees, so only what

@@ -1,4 +1,4 @@
-"""What ``make dist`` builds, installed into new environments, far from this folder.
+"""Torpor, installed in each documented way into new environments, far from this folder.
 
 No test here has a container engine, or a systemd that runs. So the commands of the unit and of the
 container file are started as they stand, below a temporary root. Their users and sandboxes are not
@@ -26,6 +26,7 @@ import pytest
 from runtime import __version__
 from runtime.cli.spawned.node import sections
 from runtime.common.trust.key_ring import new_key
+from runtime.node.network import VENDORED
 from runtime.node.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
 from tests.cli.spawned.leftovers import REPOSITORY
 from tests.harness.network import unshare
@@ -35,8 +36,7 @@ from tests.ports import free_port
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 DIST = REPOSITORY / "configs" / "install"
-UV = [sys.executable, "-m", "uv", "--no-config", "--quiet"]
-"""The command for uv without the override in pyproject.toml, which pip would not have either."""
+UV = [sys.executable, "-m", "uv", "--quiet"]
 HAS_PINNED = (Path(sys.prefix) / PINNED).exists()
 """Otherwise this machine has its own rqlited, and the wheel has none."""
 FIRST_ROW = """
@@ -90,9 +90,21 @@ def serving(command: list[str], word: str, **options: Any) -> Iterator[list[str]
 
 
 @pytest.fixture(scope="module")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A git repository with this tree's files, whether or not they are committed here."""
+    copy = tmp_path_factory.mktemp("clone")
+    admitted = re.findall(r"^!(.+)$", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
+    run("cp", "-r", *admitted, copy, cwd=REPOSITORY)
+    run("git", "init", cwd=copy)
+    run("git", "add", ".", cwd=copy)
+    run("git", "-c", "user.name=test", "-c", "user.email=", "commit", "-m", "All", cwd=copy)
+    return copy
+
+
+@pytest.fixture(scope="module")
 def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
     built = tmp_path_factory.mktemp("dist")
-    run(sys.executable, DIST / "wheels.py", built)
+    run("make", "dist", f"DIST={built}", cwd=REPOSITORY)
     return built
 
 
@@ -114,8 +126,8 @@ def root(tmp_path: Path, wheels: Path) -> Path:
 def install(root: Path, name: str, wheels: str) -> None:
     place, dist = root / "opt" / name, root / "opt/dist"
     run(*UV, "venv", "--python", sys.executable, place)
-    no_compiler = ["--only-binary", ":all:", "-c", dist / "constraints.txt"]
-    run(*UV, "pip", "install", "--python", place, *no_compiler, *dist.glob(wheels), cwd=root)
+    locked = ["-c", dist / "constraints.txt"]
+    run(*UV, "pip", "install", "--python", place, *locked, *dist.glob(wheels), cwd=root)
 
 
 def first_row(root: Path, url: str, key: str) -> str:
@@ -190,24 +202,105 @@ def test_R66_the_client_wheel_is_the_package_torpor_byte_for_byte(wheels: Path) 
     assert metadata["licenses/LICENSE"] == (REPOSITORY / "LICENSE").read_text()
 
 
-def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client(
+def test_R66_the_wheel_has_the_client_libp2p_and_rqlited_and_requires_no_name_of_ours(
     wheels: Path,
 ) -> None:
     files, metadata = unpacked(wheels, "torpor")
+    client_files, client = unpacked(wheels, "torpor_client")
+    vendored = f"{VENDORED.relative_to(REPOSITORY)}/libp2p"
+    assert any(path.startswith(vendored) and "LICENSE" in path for path in files)
     ours = sources(REPOSITORY, "protocol", "runtime", "sim")
-    expected = {path for path in ours if not path.startswith("runtime/client/")}
-    assert set(files) == expected | ({f"runtime/node/rqlited/{BUNDLED}"} if HAS_PINNED else set())
-    assert f"Requires-Dist: torpor-client=={__version__}\n" in metadata["METADATA"]
-    assert "Requires-Dist: apsw==" in metadata["METADATA"]
+    expected = {path for path in ours if not path.startswith("runtime/client/")} | {*client_files}
+    if HAS_PINNED:
+        rqlited = "runtime/node/rqlited" / BUNDLED
+        expected |= {str(rqlited), str(rqlited.with_name("LICENSE"))}
+    assert {path for path in files if not path.startswith(vendored)} == expected
+
+    assert set(client["entry_points.txt"].splitlines()) < set(
+        metadata["entry_points.txt"].splitlines()
+    )
+    required = requirements(metadata)
+    assert not [name for name in required if name.startswith(("torpor", "libp2p"))]
+    # The server's pin of SQLite is narrower than the client's.
+    assert {name[:4] for name in requirements(client) - required} == {"apsw"}
+
+
+def requirements(metadata: dict[str, str]) -> set[str]:
+    return set(re.findall(r"^Requires-Dist: (.+)$", metadata["METADATA"], re.MULTILINE))
+
+
+def serves_and_wakes(root: Path, torpor: Path) -> None:
+    inside = bare(root, TORPOR_KEY="given")
+    address = f"127.0.0.1:{free_port()}"
+    with serving([str(torpor), "up", "--listen", address], "export", **inside):
+        run(torpor, "sql", "myapp/first", "-c", "CREATE TABLE t AS SELECT 1 AS a", **inside)
+        run(torpor, "sleep", "myapp/first", **inside)
+        assert "hibernating" in run(torpor, "databases", **inside)
+        write = "INSERT INTO t SELECT a + 41 FROM t RETURNING a"
+        assert "42" in run(torpor, "sql", "myapp/first", "-c", write, **inside)
+        assert "hibernating" not in run(torpor, "databases", **inside)
+
+
+def without_compilers() -> dict[str, str]:
+    return os.environ | dict.fromkeys(("CC", "CXX", "CARGO", "RUSTC"), "/bin/false")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "pip install git+file://{clone}",
+        *(
+            pytest.param(command, marks=pytest.mark.long)
+            for command in (
+                "{uv} tool install --python {python} git+file://{clone}",
+                "cd {clone} && pip install .",
+                "pip install {dist}/torpor-*.whl",
+                "pip install {dist}/torpor-*.tar.gz",
+                "pip install -c {dist}/constraints.txt {dist}/*.whl",
+            )
+        ),
+    ],
+)
+def test_R66_one_line_installs_a_torpor_that_serves(command: str, root: Path, clone: Path) -> None:
+    place = root / "opt/torpor"
+    run(sys.executable, "-m", "venv", place)
+    line = command.format(
+        clone=clone, dist=root / "opt/dist", uv=shlex.join(UV), python=sys.executable
+    )
+    tools = {"UV_TOOL_DIR": str(root / "tools"), "UV_TOOL_BIN_DIR": str(place / "bin")}
+    script = f". {place}/bin/activate && {line}"
+    run("sh", "-ec", script, env=without_compilers() | tools, cwd=root)
+    serves_and_wakes(root, place / "bin/torpor")
+
+
+@pytest.mark.long
+def test_R22_one_line_installs_only_the_client(tmp_path: Path, clone: Path) -> None:
+    run(sys.executable, "-m", "venv", tmp_path)
+    url = f"git+file://{clone}#subdirectory=runtime/client"
+    run(tmp_path / "bin/pip", "install", url, env=without_compilers())
+    assert __version__ in run(tmp_path / "bin/torpor", "--version")
+    (packages,) = tmp_path.glob("lib/*/site-packages")
+    assert not {"runtime", "protocol", "trio"} & {path.name for path in packages.iterdir()}
+
+
+@pytest.mark.long
+def test_R66_without_a_packaged_rqlited_torpor_installs_and_says_what_to_get(
+    root: Path, clone: Path
+) -> None:
+    """``setarch`` makes the build see another kind of machine."""
+    run("setarch", "i686", *UV, "build", "--wheel", "--out-dir", root / "opt/dist", clone)
+    install(root, "torpor", "torpor-*-any.whl")
+    up = [root / "opt/torpor/bin/torpor", "up"]
+    done = subprocess.run(up, env={"HOME": str(root)}, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+    assert "download rqlited 8.26.7" in done.stderr
 
 
 @pytest.mark.long
 def test_R66_installed_wheels_serve_with_the_commands_of_the_container_file_and_the_systemd_unit(
     root: Path,
 ) -> None:
-    install(root, "torpor", "*.whl")
-    (packages,) = root.glob("opt/torpor/lib/*/site-packages")
-    assert any(packages.glob("torpor-*/licenses/rqlited/LICENSE")) == HAS_PINNED
+    install(root, "torpor", "torpor-*.whl")
     as_a_container(root)
     as_a_service(root)
 
@@ -250,23 +343,11 @@ def test_systemd_accepts_the_unit_and_its_environment_reaches_the_bucket(tmp_pat
                 assert time.monotonic() < deadline
 
 
-@pytest.mark.long
-def test_pip_does_not_install_the_source_tree_and_says_what_to_run(tmp_path: Path) -> None:
-    for editable in ([], ["--editable"]):
-        pip = [sys.executable, "-m", "pip", "install", "--dry-run", "--ignore-installed"]
-        done = subprocess.run(
-            [*pip, *editable, REPOSITORY], capture_output=True, text=True, check=False
-        )
-        assert done.returncode == 1
-        assert "make dist && pip install" in done.stderr
-        assert "Collecting torpor-client" not in done.stdout
-
-
 def on_hosts(root: Path, story: str) -> None:
     """Play a story of ``hosts.py``. No process outlives its namespace of pids."""
     private = unshare("--net", "--mount")
     assert private, "this test needs network namespaces: run it as root, or allow user namespaces"
-    install(root, "torpor", "*.whl")
+    install(root, "torpor", "torpor-*.whl")
     alone = [*private, "--pid", "--fork", "--mount-proc", "--kill-child"]
     own = {} if HAS_PINNED else {VARIABLE: str(find_binary().path)}
     program = [sys.executable, "-m", "tests.wheels.hosts", story, root]
@@ -288,18 +369,13 @@ def test_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
 
 
 @pytest.mark.long
-def test_R66_the_commands_of_the_container_file_build_and_install_the_wheels(root: Path) -> None:
-    shutil.rmtree(root / "opt/dist")
-    admitted = re.findall(r"^!(.+)$", (REPOSITORY / ".dockerignore").read_text(), re.MULTILINE)
+def test_R66_the_commands_of_the_container_file_install_torpor(root: Path, clone: Path) -> None:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     for line in below(root, "Containerfile").splitlines():
         match line.split():
             case ["COPY", ".", target]:
-                Path(target).mkdir()
-                run("cp", "-r", *admitted, target, cwd=REPOSITORY)
-            case ["COPY", "--from=wheels", source, target]:
-                shutil.copytree(source, target)
-            case ["RUN", program, *_] if program not in ("apt-get", "useradd"):
+                shutil.copytree(clone, target)
+            case ["RUN", program, *_] if program != "useradd":
                 command = line.removeprefix("RUN ")
                 run("sh", "-ec", command, env=os.environ | {"PATH": path}, cwd=root)
     as_a_container(root)

@@ -16,11 +16,16 @@ Importing this package does not import libp2p, which takes 0.5-0.9 s and is load
 """
 
 import sys
+from pathlib import Path
 from types import ModuleType
 from typing import Final
 
+VENDORED: Final = Path(__file__).with_name("vendored")
+"""The folder in which the wheel has its libp2p. It comes first on the path, because this package
+replaces internals of that version. In a clone, ``make`` installs libp2p instead."""
 _NOT_INSTALLED: Final = ("coincurve", "miniupnpc")
 """libp2p imports these for secp256k1 keys and for UPnP. Nodes use neither, and neither has a wheel
 for Python 3.14. So libp2p gets empty modules, and a peer with such a key fails its handshake."""
 
+sys.path.insert(0, str(VENDORED))
 sys.modules.update({name: ModuleType(name) for name in _NOT_INSTALLED})

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -94,9 +95,8 @@ def find_binary(setting: str = "", *, allow_untested: bool = False) -> Binary:
         except RqlitedMissing as error:
             first_error = first_error or error
     raise first_error or RqlitedMissing(
-        f"no rqlited found: neither the setting rqlite.binary nor ${VARIABLE} is set, "
-        "there is none on PATH and none below "
-        f"{sys.prefix}; put an {REQUIRED} on PATH"
+        f"no rqlited found: download {REQUIRED} for Linux on {platform.machine()} from rqlite's "
+        f"releases, and put it on PATH, or name it by ${VARIABLE} or the setting rqlite.binary"
     )
 
 

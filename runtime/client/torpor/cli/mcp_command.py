@@ -34,8 +34,8 @@ def mcp(
     and output. By default the agent can only read, and its reads wake no database."""
     if find_spec("mcp") is None:
         raise Failed(
-            "the package mcp is not installed: install the client's wheel with the extra [mcp], or "
-            "in a clone, run `make dev`"
+            "the package mcp is not installed: install Torpor or its client with the extra [mcp], "
+            "such as by `pip install '.[mcp]'` in a clone"
         )
     from torpor.cli.mcp_server import server
 

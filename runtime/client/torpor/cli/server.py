@@ -31,6 +31,6 @@ def load(name: str, needed_by: str) -> Any:
         sys.path.sort(key=lambda folder: not os.access(Path(folder, file), os.R_OK))
         return entry_point.load()
     raise Unusable(
-        f"torpor {needed_by} needs the server, and only the client is installed: on Linux, install "
-        "all wheels of `make dist`; elsewhere, run it in the container"
+        f"torpor {needed_by} needs the server, and only the client is installed: on Linux, run "
+        "`pip install .` in a clone of Torpor; elsewhere, run it in the container"
     )
