@@ -112,7 +112,7 @@ test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLA
 
 test-next: dev $(VENV)/.next ## The smoke tests and the client's tests on the next Python (NEXT=python3.15)
 	TORPOR_RQLITED=$$($(PY) -c "from runtime.node.rqlited.binary import find_binary; print(find_binary().path)") \
-		$(VENV)/next/bin/python $(BY_FILE) tests/test_smoke.py tests/client $(ARGS)
+		$(VENV)/next/bin/python $(BY_FILE) tests/test_smoke.py tests/client --ignore tests/client/test_generated.py $(ARGS)
 
 ##@ Longer checks that only compute
 

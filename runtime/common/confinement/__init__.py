@@ -7,6 +7,7 @@ from which the limits of a sandbox for SQL are computed.
 - ``landlock`` limits the files and ports of a process, and ``seccomp`` its system calls.
 - ``confined_start`` starts a program that cannot confine itself, such as rqlited, and
   ``private_ports`` keeps other users of the machine from its ports.
+- ``lazy_imports`` loads beforehand what a process would import later.
 - ``trial`` finds out whether the machine rejects them, and ``unconfined`` switches both off.
 - ``fork_server`` forks sandboxes, and ``framing`` is a sandbox's side of the socket to its parent.
 

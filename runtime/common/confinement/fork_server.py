@@ -17,7 +17,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from runtime.common.confinement import limits
+from runtime.common.confinement import lazy_imports, limits
 from runtime.common.confinement.framing import READY, send
 
 ORDER: Final = struct.Struct(">IB")
@@ -37,6 +37,7 @@ def main(serve: Serve) -> int:
     # Until here, an error such as a missing module went to the node's log. A sandbox must not be
     # able to write there, so standard error now goes nowhere, as standard output does.
     os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
+    lazy_imports.complete()
     gc.collect()
     # Freezing makes a child copy less of the memory that it shares with this process.
     gc.freeze()

@@ -30,7 +30,7 @@ from typing import Final
 
 from attrs import frozen
 
-from runtime.common.confinement import landlock, seccomp
+from runtime.common.confinement import landlock, lazy_imports, seccomp
 from runtime.common.confinement.framing import READY, send
 from runtime.common.confinement.seccomp import Only
 from runtime.common.confinement.sql_limits import Limits
@@ -108,6 +108,7 @@ def enter(allowance: Allowance) -> socket.socket:
 def confine(allowance: Allowance) -> None:
     """Confine this process for ever. Call it when everything is imported, and before any input is
     read. Only the three standard files stay open. Raises OSError."""
+    lazy_imports.complete()
     descriptors.close_all(kept=range(_STANDARD_FILES))
     with suppress(OSError):  # If the machine runs out of memory, the kernel kills this first.
         Path("/proc/self/oom_score_adj").write_bytes(b"1000")

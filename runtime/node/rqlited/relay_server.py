@@ -34,7 +34,7 @@ import time
 from contextlib import ExitStack
 from typing import Final, NamedTuple
 
-from runtime.common.confinement import landlock, seccomp
+from runtime.common.confinement import landlock, lazy_imports, seccomp
 from runtime.common.machine import memory_files, signed_tcp
 from runtime.common.machine.ports import LOOPBACK
 from runtime.node.network.admission import Pending
@@ -414,6 +414,7 @@ def confine(backends: range) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    lazy_imports.complete()
     if landlock.abi() >= landlock.LEAST:
         landlock.restrict(landlock.Confinement((), connects=backends))
     if seccomp.available():
