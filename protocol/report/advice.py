@@ -428,7 +428,7 @@ def _versions(turn: Turn) -> Iterator[Finding]:
         )
         yield Finding("info", "mixed-versions", f"The nodes run different releases: {by_release}")
     elif own.active and upgrade.possible(state) > own.active:
-        summary = f"All nodes run {own.release}, and can still be rolled back"
+        summary = f"All nodes run {own.release}, and can still be rolled back by one release"
         then = "To use the new formats, which rules out a rollback: torpor upgrade finalize"
         yield Finding("info", "upgrade-unfinalized", summary, then)
 

@@ -292,8 +292,9 @@ def test_R66_without_a_packaged_rqlited_torpor_installs_and_says_what_to_get(
     install(root, "torpor", "torpor-*-any.whl")
     up = [root / "opt/torpor/bin/torpor", "up"]
     done = subprocess.run(up, env={"HOME": str(root)}, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
-    assert "download rqlited 8.26.7" in done.stderr
+    advice, outcome = done.stderr.splitlines()
+    assert "download rqlited 8.26.7" in advice
+    assert (done.returncode, outcome) == (1, "Error: the node ended with exit code 2")
 
 
 @pytest.mark.long

@@ -54,7 +54,7 @@ class Routes:
         self, database: Name, peer: str, headers: Mapping[bytes, bytes], now: float
     ) -> None:
         """Record from a response's headers which node ``peer`` is, and which node leads the
-        database. Error responses, and all responses of version 0.5, lack these headers."""
+        database. Error responses lack these headers."""
         self._tried[peer] = now
         if node := headers.get(NODE):
             self._nodes[peer] = node

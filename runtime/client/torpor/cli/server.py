@@ -32,5 +32,6 @@ def load(name: str, needed_by: str) -> Any:
         return entry_point.load()
     raise Unusable(
         f"torpor {needed_by} needs the server, and only the client is installed: on Linux, run "
-        "`pip install .` in a clone of Torpor; elsewhere, run it in the container"
+        "`pip install .` in a clone of Torpor and a new environment; elsewhere, run it in the "
+        "container"
     )
