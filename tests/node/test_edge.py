@@ -6,6 +6,8 @@ from __future__ import annotations
 import json
 import os
 import signal
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +15,7 @@ import pytest
 import trio
 
 from runtime.common.confinement import landlock
+from runtime.common.machine import signed_tcp
 from runtime.common.machine.directories import Directories
 from runtime.node.rqlited import credentials
 from tests.cli.command import answer, torpor
@@ -114,18 +117,35 @@ def test_R13_unreadable_tls_certificate_fails_the_start_with_a_one_line_error(
     assert not (tmp_path / "data").exists()
 
 
+def rqlited_can_open(w: Node, file: Path) -> bool:
+    """Have the node's only rqlited attach the file, without the gateway's validation."""
+    (rqlited,) = w.rqliteds()
+    flags = dict(word.split("=", 1) for word in rqlited.cmdline() if "=" in word)
+    host, port = flags["-http-addr"].rsplit(":", 1)
+    (place,) = Directories(w.data).replicas()
+    password = credentials.password_of(place)
+    with closing(HTTPConnection(host)) as connection:
+        connection.sock = signed_tcp.client(int(port), password)
+        connection.sock.setblocking(True)
+        connection.sock.connect((host, int(port)))
+        headers = {"Authorization": credentials.authorization(password)}
+        connection.request("POST", "/db/query", json.dumps([f"ATTACH '{file}' AS a"]), headers)
+        (result,) = json.load(connection.getresponse())["results"]
+    return "error" not in result
+
+
 @pytest.mark.skipif(landlock.abi() < landlock.LEAST, reason="this kernel has no Landlock")
 async def test_a_node_confines_its_rqlited_by_default_and_not_when_that_is_switched_off(
     tmp_path: Path,
 ) -> None:
+    outside = tmp_path / "outside.sqlite"
+    outside.touch()
     for confine in ("auto", "off"):
         directory = tmp_path / confine
         directory.mkdir()
         async with single_node(directory, rqlite={"confine": confine}) as w:
             await w.execute("orders", "CREATE TABLE t (n INTEGER)")
-            (rqlited,) = w.rqliteds()
-            status = await trio.Path(f"/proc/{rqlited.pid}/status").read_text()
-            assert ("NoNewPrivs:\t1" in status) == (confine == "auto")
+            assert rqlited_can_open(w, outside) == (confine == "off")
 
 
 async def test_the_password_of_a_database_is_in_no_log_recording_or_command_line(

@@ -31,7 +31,7 @@ from runtime.node.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
 from tests.cli.spawned.leftovers import REPOSITORY
 from tests.harness.network import unshare
 from tests.node.history.bucket.seaweed import seaweed
-from tests.ports import free_port
+from tests.ports import default_ports, free_port
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -140,7 +140,8 @@ def as_a_container(root: Path) -> None:
     entry, rest = (json.loads(*instructions(root, kind)) for kind in ("ENTRYPOINT", "CMD"))
     port = free_port()
     command = [word.replace("8080", str(port)) for word in (*entry, *rest)]
-    with serving(command, "export", **inside | {"env": inside["env"] | {"TORPOR_KEY": "given"}}):
+    with_key = inside | {"env": inside["env"] | {"TORPOR_KEY": "given"}}
+    with default_ports(), serving(command, "export", **with_key):
         # A published port arrives at another address than 127.0.0.1.
         assert first_row(root, f"http://127.0.0.2:{port}", "given") == "a row"
         assert "myapp/first" in run("torpor", "databases", **inside)
@@ -232,7 +233,7 @@ def requirements(metadata: dict[str, str]) -> set[str]:
 def serves_and_wakes(root: Path, torpor: Path) -> None:
     inside = bare(root, TORPOR_KEY="given")
     address = f"127.0.0.1:{free_port()}"
-    with serving([str(torpor), "up", "--listen", address], "export", **inside):
+    with default_ports(), serving([str(torpor), "up", "--listen", address], "export", **inside):
         run(torpor, "sql", "myapp/first", "-c", "CREATE TABLE t AS SELECT 1 AS a", **inside)
         run(torpor, "sleep", "myapp/first", **inside)
         assert "hibernating" in run(torpor, "databases", **inside)
