@@ -74,7 +74,7 @@ async def calls_of_a_read(url: str, read: Read) -> Counter[str]:
         Log("info", 0),
         KnownSets(),
     )
-    sets.loaded.set()
+    sets.is_complete = True
     parts = Components(config, lambda _frame: None, log, Storage(), sets)
     parts.gates.update(Gate("incarnation", "shop", "users", 1, True, url, databases[url]))
     parts.gates.leases.grant(LeaseGranted(1 << 62, ("incarnation",)))
