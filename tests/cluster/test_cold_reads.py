@@ -100,7 +100,7 @@ async def test_P34_replica_whose_rqlited_hangs_at_its_exit_is_sealed(three: list
     node = three[0]
     await node.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
     port = (await node.until(event("instance started")))["http_port"]
-    (process,) = node.rqliteds()
+    (process,) = node.rqliteds(f"{node.app}_users")
     files = ReplicaFiles.around(Path(process.cmdline()[-1], "db.sqlite"))
     async with await connect_locally(port, password_of(files)) as stream:
         await stream.send_all(b"POST / HTTP/1.1\r\nHost: rqlited\r\nContent-Length: 1\r\n\r\n")
