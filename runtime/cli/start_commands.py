@@ -8,6 +8,7 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -170,10 +171,9 @@ def init(token: str, peers: Sequence[str], **options: Any) -> None:
 
     def prepare(config: Path | None, changes: Sequence[str]) -> str:
         starts = not (config or options["no_start"])
-        with progress("Restoring" if backup.source else "Founding", unit="items") as advance:
-            return setup.init(
-                config, changes, backup, advance, starts=starts, preshared=token, peers=peers
-            )
+        return setup.init(
+            config, changes, backup, _show_step, starts=starts, preshared=token, peers=peers
+        )
 
     _set_up(prepare, [] if token else ["--invite"], **options)
 
@@ -197,6 +197,10 @@ def join(node_url: str, token: str, **options: Any) -> None:
     from runtime.node import setup
 
     _set_up(lambda config, changes: setup.join(config, changes, node_url, token), [], **options)
+
+
+def _show_step(label: str, size: int) -> AbstractContextManager[Callable[[int], object]]:
+    return progress(label, size or None, unit="bytes" if size else "", logs=True)
 
 
 def _set_up(

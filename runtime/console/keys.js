@@ -88,9 +88,9 @@ export function Examples({ db, cluster, creates }) {
   const call = `client.database("${db.name}").${creates ? "execute" : "query"}("${sql}")`;
   const examples = {
     TypeScript: `${withCa(`// Run with NODE_EXTRA_CA_CERTS=${CA_FILE}\n`)}import { createClient } from "@libsql/client";\n\nconst db = createClient({\n  url: "${gateway}/db/${db.name}/",\n  authToken: process.env.TORPOR_KEY,\n});\nawait db.execute("${sql}");`,
-    Python: `${withCa(`# Run with SSL_CERT_FILE=${CA_FILE}\n`)}import os\nfrom torpor import Client\n\nwith Client("${db.app}", ["${gateway}"], os.environ["TORPOR_KEY"]) as client:\n    ${creates ? call : `print(${call}.scalar())`}`,
+    Python: `${withCa(`# Run with TORPOR_CA=${CA_FILE}\n`)}import os\nfrom torpor import Client\n\nwith Client("${db.app}", ["${gateway}"], os.environ["TORPOR_KEY"]) as client:\n    ${creates ? call : `print(${call}.scalar())`}`,
     curl: `curl ${withCa(`--cacert ${CA_FILE} `)}${gateway}/v1/database/${creates ? "sql" : "query"} \\\n  -H "Authorization: Bearer $TORPOR_KEY" \\\n  -d '{"database": "${db.name}", "sql": "${sql}"}'`,
-    Shell: `${withCa(`SSL_CERT_FILE=${CA_FILE} `)}torpor sql ${db.title} --url ${gateway}${creates ? ` -c "${sql}"` : ""}`,
+    Shell: `${withCa(`TORPOR_CA=${CA_FILE} `)}torpor sql ${db.title} --url ${gateway}${creates ? ` -c "${sql}"` : ""}`,
   };
   const [chosen, choose] = useState("TypeScript");
   return html`

@@ -58,6 +58,7 @@ from runtime.common.tasks.migrations import REHEARSAL
 from runtime.common.tasks.scans import Program
 from runtime.node.admin.control import Control
 from runtime.node.admin.feature import add_admin
+from runtime.node.admin.name_files import NameFiles
 from runtime.node.admin.rotation import Rotation, credentials
 from runtime.node.changes.feature import add_changes
 from runtime.node.driver import Driver, monotonic
@@ -397,6 +398,8 @@ async def assemble(
         gateway,
         lambda because: halt(Halted(because)),
     )
+    if prerequisites.confinement.confine:
+        node.add(NameFiles(node, supervisor, gateway))
     joins = await _join_server(prerequisites, engine, ca, audit)
     monitors = Monitors(
         node,

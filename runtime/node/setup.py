@@ -11,8 +11,9 @@ See ``specs/design/security.md#joining-a-cluster``.
 from __future__ import annotations
 
 import secrets
+import socket
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +22,7 @@ from attrs import Factory, define, evolve, frozen
 from protocol.state.founding import Founding
 from runtime.common.machine import clock, lookup
 from runtime.common.machine.directories import sync_directory, write_atomic
+from runtime.common.machine.ports import family_of
 from runtime.common.operations.declaration import Rejected
 from runtime.common.settings import saved
 from runtime.common.settings.kinds import Address, InvalidValue, bucket_url
@@ -73,7 +75,7 @@ def init(
     config: Path | None,
     changes: Sequence[str],
     options: BackupOptions,
-    advance: Callable[[int], object],
+    progress: rebuild.Progress,
     *,
     starts: bool,
     preshared: str = "",
@@ -86,7 +88,7 @@ def init(
             settings are saved.
         changes: Strings ``section.key=value``.
         options: Where the cluster backs itself up, and which backup it restores.
-        advance: Is called with 1 for each step of a restore.
+        progress: Shows the steps that use the bucket.
         starts: Whether the caller starts the node next. If so, and without a preshared token, the
             instructions for joining are left out, because the node prints them when it is ready.
         preshared: The text of a join token that the operator has chosen, or empty.
@@ -118,7 +120,7 @@ def init(
                 "this machine has no default route, so its address is not known; name it with "
                 "--address, or use `torpor up` for a cluster on this machine alone"
             )
-        founder = _Founder(config, changes, options, advance, settings)
+        founder = _Founder(config, changes, options, progress, settings)
         command.found(settings, founder.prepare)
         settings = founder.settings
         lines = [*founder.report, f"founded a cluster in {data_dir}"]
@@ -203,7 +205,7 @@ class _Founder:
     config: Path | None
     changes: Sequence[str]
     options: BackupOptions
-    advance: Callable[[int], object]
+    progress: rebuild.Progress
     settings: Settings
     report: list[str] = Factory(list[str])
 
@@ -217,8 +219,7 @@ class _Founder:
             else:
                 founding = Founding()
                 prefix = self._choose_bucket_and_save_settings([], "")
-                if prefix is not None and self.options.bucket:
-                    # Write to the bucket now, so that a wrong URL or credential is noticed at once.
+                if prefix is not None:
                     prefix.update(Catalog())
         except (HistoryError, InvalidValue) as error:
             raise NotFounded(str(error)) from None
@@ -252,7 +253,7 @@ class _Founder:
                 node_identity.peer, self.settings.database.replication_factor, prefix
             )
 
-        request = rebuild.Request(source.open(), at, options.partial, self.advance)
+        request = rebuild.Request(source.open(), at, options.partial, self.progress)
         prepared = rebuild.prepare(data_dir, request, settle)
         if prepared.profile is not None:
             identity.store(
@@ -269,8 +270,8 @@ class _Founder:
 
     def _choose_bucket_and_save_settings(self, inherited: list[str], old_url: str) -> Prefix | None:
         """Choose the new cluster's backup bucket, and save the settings. Returns the cluster's part
-        of that bucket, or None if it has no backup. After a restore, ``inherited`` has the old
-        cluster's settings, and ``old_url`` is its bucket."""
+        of that bucket, or None if it has no backup or only its settings name one. After a restore,
+        ``inherited`` has the old cluster's settings, and ``old_url`` is its bucket."""
         options = self.options
         history = self.settings.history
         data_dir = self.settings.node.data_dir
@@ -292,7 +293,8 @@ class _Founder:
                 _write_secret(file, secrets.token_bytes(KEY_BYTES))
             secret = Secret.read(file)
             cluster = identity.cluster_id(identity.load(data_dir).secret)
-            prefix = Prefix(Objects(url, cluster, secret))
+            if old_url or options.bucket:
+                prefix = self._open_bucket(url, cluster, secret)
             self.report.append(f"this cluster backs itself up to {url}/{cluster}")
             self.report.append(f"only {file} decrypts that, so keep a copy on another machine")
             # Keep a copy in the data directory, because the operator may move the secret's file to
@@ -312,6 +314,14 @@ class _Founder:
             sync_directory(data_dir)
         self.settings = load(self.config, self.changes, saved=True)
         return prefix
+
+    def _open_bucket(self, url: str, cluster: str, secret: Secret) -> Prefix:
+        """Try the bucket now, so that one which cannot hold a backup is rejected at once."""
+        with self.progress("Checking the bucket", 0):
+            objects = Objects.for_command(url, cluster, secret)
+            if left := objects.probe():
+                self.report.append(f"warning: after an erasure, {left}")
+        return Prefix(objects)
 
 
 def _write_secret(file: Path, joined_keys: bytes) -> None:
@@ -419,7 +429,7 @@ def _has_cluster(data_dir: Path) -> bool:
 def _settings(config: Path | None, changes: Sequence[str]) -> Settings:
     if config is not None:
         return load(config, changes, files=True)
-    ipv6 = ":" in load(None, changes).node.advertise_host
+    ipv6 = family_of(load(None, changes).node.advertise_host) == socket.AF_INET6
     family, everywhere = ("ip6", "::") if ipv6 else ("ip4", "0.0.0.0")  # noqa: S104 (with TLS)
     public = [f"{key}={Address(everywhere, port)}" for key, port in PORTS.items()]
     public.append(f"node.listen_addresses=[/{family}/{everywhere}/tcp/{PEER_PORT}]")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any, Literal
 
 from tests.simulation.scheduling import block
@@ -49,21 +50,23 @@ class Client:
         self._objects = bucket.objects
         self._serve = (lambda _request, work: work()) if direct else bucket.serve
 
-    def put(self, path: str, data: bytes, **_: object) -> None:
+    def put(self, path: str, data: bytes, **_: object) -> dict[str, None]:
         def store() -> None:
             if self._bucket.rejects_segments and "/db/" in path:
                 raise OSError("the bucket rejects this segment")
             self._objects[path] = data, datetime.fromtimestamp(self._bucket.now(), UTC)
 
         self._serve(f"put {path} {len(data)}", store)
+        return {"version": None}
 
-    def get_range(self, path: str, start: int, end: int) -> bytes:
+    def get(self, path: str, options: dict[str, tuple[int, int]]) -> SimpleNamespace:
         def read() -> bytes:
             if path not in self._objects:
                 raise FileNotFoundError(path)
-            return self._objects[path][0][start:end]
+            return self._objects[path][0][slice(*options["range"])]
 
-        return self._serve(f"get {path}", read)
+        data = self._serve(f"get {path}", read)
+        return SimpleNamespace(stream=lambda _size: [data])
 
     def delete(self, path: str) -> None:
         self._serve(f"delete {path}", lambda: self._objects.pop(path, None))

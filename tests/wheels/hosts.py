@@ -191,7 +191,7 @@ def guide(root: Path) -> None:
         three.stop()
         three.start(starts)
         three.printed()
-        sql = "SSL_CERT_FILE=torpor-ca.pem torpor sql myapp/users -c 'SELECT name FROM people'"
+        sql = "TORPOR_CA=torpor-ca.pem torpor sql myapp/users -c 'SELECT name FROM people'"
         assert "Ada" in laptop.run(
             f"TORPOR_URL=https://10.0.0.3:9443 TORPOR_KEY={key.strip()} {sql}"
         )

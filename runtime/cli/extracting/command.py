@@ -29,12 +29,14 @@ from runtime.gateway.pool.files import exported
 from runtime.node.history.bucket import audit, backup
 from runtime.node.history.bucket.encryption import Secret
 from runtime.node.history.bucket.objects import Objects
+from runtime.node.history.bucket.overlap import overlapping
 from runtime.node.history.errors import HistoryError
 from runtime.node.version_file import WrongRelease
 from torpor.cli.output import echo
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
 _SCRATCH_PREFIX: Final = ".extracting-"
+_AT_ONCE: Final = 8
 _AUDIT_FILE: Final = "audit.jsonl"
 
 
@@ -155,13 +157,25 @@ def _write_all(source: Source, match: str, output: Path, partial: bool) -> bool:
     written and the source has no known losses. With ``partial``, such losses are only warnings."""
     names = sorted(name for name in source.databases if fnmatchcase(name, match))
     errors = [] if names else [f"the source has no database that matches {match}"]
-    for name in names:
+
+    def write(name: str) -> tuple[str, str]:
+        """Return the line to print, or else an error."""
         try:
-            echo(_write(source.databases[name], output, name, partial))
+            return _write(source.databases[name], output, name, partial), ""
         except Damaged as damage:
-            errors.append(f"{name} is not extracted, because it is damaged: {damage}")
+            return "", f"{name} is not extracted, because it is damaged: {damage}"
         except _ERRORS as error:
-            errors.append(f"{name} is not extracted: {error}")
+            return "", f"{name} is not extracted: {error}"
+
+    if source.sizes:
+        outcomes = overlapping(write, names, source.sizes.__getitem__, _AT_ONCE)
+    else:
+        outcomes = map(write, names)
+    for line, error in outcomes:
+        if error:
+            errors.append(error)
+        else:
+            echo(line)
     echo(source.caveat)
     for loss in source.losses:
         echo(f"{'Warning' if partial else 'Error'}: {loss}", err=True)

@@ -36,6 +36,16 @@ class PortsExhausted(Exception):
     to do (R61)."""
 
 
+def family_of(host: str) -> socket.AddressFamily:
+    """Return the family in which to listen on an address or a name. That is IPv4, unless the host
+    has only IPv6 addresses. A name that does not resolve is left for the bind to report."""
+    try:
+        families = {family for family, *_ in socket.getaddrinfo(host, None)}
+    except socket.gaierror, UnicodeError:
+        return socket.AF_INET
+    return socket.AF_INET6 if families == {socket.AF_INET6} else socket.AF_INET
+
+
 def can_bind(host: str, port: int) -> bool:
     """Return whether a server could listen on this address and port now. Raises OSError if the
     address does not belong to this machine."""
@@ -66,8 +76,7 @@ def probe(host: str, port: int) -> None:
     """Bind the port for a moment, and raise OSError if that fails. This uses SO_REUSEADDR, as Go's
     listener does. So a connection in TIME_WAIT does not block the port, but a listener on this
     address or on the wildcard address does."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as listener:
+    with socket.socket(family_of(host), socket.SOCK_STREAM) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind((host, port))
 

@@ -10,6 +10,7 @@ the handlers to a node.
 - ``tenants`` names the databases that use their whole share of a node, and cancels their work.
 - ``redundancy`` checks whether a node can be stopped.
 - ``rotation`` replaces the cluster secret while the cluster serves.
+- ``name_files`` restarts the rqlited processes that cannot read a replaced ``/etc/hosts``.
 - ``monitor`` collects the view of the whole cluster, and ``status`` turns it into the JSON of
   ``torpor status``. ``health``, ``pace``, ``peer_ports`` and ``shared_settings`` each contribute
   one kind of finding.

@@ -7,6 +7,8 @@ other members' addresses."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+from pathlib import Path
 from typing import Final, Literal
 
 from attrs import evolve, frozen
@@ -21,6 +23,7 @@ Wanted = Literal["auto", "require", "off"]
 TRY_S: Final = 10.0
 """The timeout in seconds for the trial run of a confined ``rqlited -version``."""
 
+_NAME_FILES: Final = ("/etc/hosts", "/etc/nsswitch.conf", "/etc/resolv.conf")
 _SYSTEM: Final = (
     *all_with(RUN, ("/lib", "/lib64", "/usr/lib", "/usr/lib64")),
     *all_with(
@@ -30,12 +33,10 @@ _SYSTEM: Final = (
             "/sys/kernel/mm/transparent_hugepage",
             "/dev/urandom",
             "/dev/random",
-            "/etc/hosts",
+            *_NAME_FILES,
             "/etc/ld.so.cache",
             "/etc/localtime",
-            "/etc/nsswitch.conf",
             "/etc/pki/tls/certs",
-            "/etc/resolv.conf",
             "/etc/ssl/certs",
             "/usr/share/zoneinfo",
         ),
@@ -96,6 +97,16 @@ def _choose_landlock(wanted: Wanted, binary: Binary) -> ConfinementStatus:
             f"rqlite.confine is require, but {cause}; set it to auto to run rqlited unconfined"
         )
     return ConfinementStatus(False, f"not confined: {cause}")
+
+
+def name_files() -> list[tuple[str, int]]:
+    """Return the path and the inode of each file by which an rqlited resolves names. The result
+    changes when one is replaced, which a confined process can then no longer read."""
+    inodes: list[tuple[str, int]] = []
+    for path in _NAME_FILES:
+        with suppress(OSError):
+            inodes.append((path, Path(path).stat().st_ino))
+    return inodes
 
 
 def bare(binary: Binary) -> Confinement:

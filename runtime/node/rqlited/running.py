@@ -31,6 +31,7 @@ from runtime.common.pages.log_check import Anchor, Comparison, LogCheck, Unknown
 from runtime.common.pages.snapshot_files import is_unfinished, require_full_snapshot, snapshot_index
 from runtime.common.pages.wal_view import FilesReplaced, ViewLost
 from runtime.node.rqlited import raft_log, verification, wal
+from runtime.node.rqlited.confinement import name_files
 from runtime.node.rqlited.guard import FileGuard
 from runtime.node.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.node.rqlited.installs import Installs
@@ -117,6 +118,7 @@ class Run:
     secret: bytes = field(default=b"", repr=False)
     """The cluster secret from which the process's TLS identity was derived. It is empty until that
     has been done."""
+    name_files: list[tuple[str, int]] = Factory(name_files)
     tls_context: ssl.SSLContext | None = None
     """The cached TLS context for the node's connections to this database's Raft ports, or None
     before the first connection."""

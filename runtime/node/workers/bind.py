@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from runtime.common.machine.ports import listen_error, probe
+from runtime.common.machine.ports import family_of, listen_error, probe
 from runtime.common.settings.kinds import Address
 
 PORT_RETRY_S: Final = 2.0
@@ -49,9 +49,7 @@ async def bound(listen: str, setting: str) -> socket.socket:
         raise GatewayFailed(f"{setting} {listen!r} is not host:port")
     began = trio.current_time()
     while True:
-        listener = socket.socket(
-            socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM
-        )
+        listener = socket.socket(family_of(host), socket.SOCK_STREAM)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             listener.bind((host, int(port)))

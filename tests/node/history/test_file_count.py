@@ -77,7 +77,7 @@ async def test_H9_history_with_a_file_for_each_write_is_merged_on_the_disk_and_i
         # Without a checkpoint and the journal, a restore needs all merged writes.
         history.delete(history.timeline().checkpoints())
         prefix.compact(prefix.journal())
-        prefix.erase(history.id)
+        prefix.erase([history.id])
         for segment in history.segments():
             prefix.put(history.id, segment, history.file(segment))
         assert len(prefix.listing(history.id)) > len(values)

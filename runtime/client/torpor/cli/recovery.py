@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
@@ -10,10 +11,13 @@ import click
 
 from torpor.cli.admin import Admin, name_of, pass_admin
 from torpor.cli.errors import Failed, NodeRejected, Unusable
+from torpor.cli.output import echo
 from torpor.cli.progress import progress
 
 _AT_ONCE: Final = 8
 """The number of databases that ``torpor recover`` recovers concurrently."""
+_BUSY_S: Final = 300.0
+_RETRY_S: Final = 5.0
 
 
 @click.command("undrop")
@@ -75,8 +79,8 @@ def recover(
     if every == bool(database):
         raise click.UsageError("give APP/NAME, or --all")
     named = name_of(database) if database else {"all": True}
-    needing_recovery: list[dict[str, Any]] = admin.request(
-        "recover", dry_run=True, without_bucket=without_bucket, **named
+    needing_recovery: list[dict[str, Any]] = _recover(
+        admin, dry_run=True, without_bucket=without_bucket, **named
     )
     if dry_run or (every and not needing_recovery):
         lines = [
@@ -91,7 +95,7 @@ def recover(
     def recover_database(entry: Mapping[str, Any]) -> dict[str, Any]:
         named = {"app": entry["app"], "name": entry["name"]}
         try:
-            return admin.request("recover", without_bucket=without_bucket, **named)[0]
+            return _recover(admin, without_bucket=without_bucket, **named)[0]
         except Unusable:
             raise
         except Failed as rejected:
@@ -109,6 +113,19 @@ def recover(
     admin.show(results, *map(_line, results))
     if not all(result["recovered"] for result in results):
         raise click.exceptions.Exit(1)
+
+
+def _recover(admin: Admin, **arguments: object) -> list[dict[str, Any]]:
+    """Send a request of ``torpor recover``, and repeat it while the bucket throttles or stalls."""
+    deadline = time.monotonic() + _BUSY_S
+    while True:
+        try:
+            return admin.request("recover", **arguments)
+        except NodeRejected as rejected:
+            if rejected.problem != "busy" or time.monotonic() > deadline:
+                raise
+            echo(f"Retrying: {rejected.message}", err=True)
+            time.sleep(_RETRY_S)
 
 
 def _line(result: Mapping[str, Any]) -> str:

@@ -25,6 +25,6 @@ class DatabaseClient(BaseDatabaseClient):
         # The key is in the environment, because other users can read a command's arguments.
         environment = os.environ | {"TORPOR_URL": url, "TORPOR_KEY": address.key}
         if address.ca:
-            environment["SSL_CERT_FILE"] = address.ca
+            environment["TORPOR_CA"] = address.ca
         arguments = [f"{address.app}/{database}", *parameters]
         subprocess.run([*command, *arguments], env=environment, check=True)

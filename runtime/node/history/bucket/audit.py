@@ -38,6 +38,7 @@ BATCH: Final = 5_000
 MERGED: Final = 32
 """A node merges its small audit objects in the bucket into one when it has this many of them."""
 _SMALL_BYTES: Final = 32 << 10
+_AT_ONCE: Final = 8
 _RETRY_S: Final = 10.0
 _READ_S: Final = 10.0
 _NAME: Final = re.compile(r"audit/(\w+)/([0-9]+)-([0-9]+)~.*")
@@ -76,6 +77,15 @@ def _get(objects: Objects, stored: Stored, errors: list[str]) -> Rows:
         return []
 
 
+def _get_all(
+    objects: Objects, listing: list[_Object], errors: list[str]
+) -> Iterator[tuple[_Object, Rows]]:
+    """Yield each of these objects with its entries, as :func:`_get` returns them."""
+    return objects.each(
+        lambda listed: (listed, _get(objects, listed.stored, errors)), listing, at_once=_AT_ONCE
+    )
+
+
 def upload(objects: Objects, peer: str, entries_after: Callable[[int, int], Rows]) -> None:
     """Upload this node's audit entries that are newer than those in the bucket. If the node has
     many small objects there, merge them, and delete the expired objects of all nodes.
@@ -85,7 +95,7 @@ def upload(objects: Objects, peer: str, entries_after: Callable[[int, int], Rows
     while rows := entries_after(newest, BATCH):
         _put(objects, peer, rows)
         newest = rows[-1][0]
-    small = [listed.stored for listed in own if listed.stored.size < _SMALL_BYTES]
+    small = [listed for listed in own if listed.stored.size < _SMALL_BYTES]
     if len(small) >= MERGED:
         _merge(objects, peer, small)
         # Expire the objects of all nodes, because a lost machine cannot delete its own.
@@ -93,10 +103,10 @@ def upload(objects: Objects, peer: str, entries_after: Callable[[int, int], Rows
         objects.delete(listed.stored.name for listed in _list(objects) if listed.newest < cutoff)
 
 
-def _merge(objects: Objects, peer: str, sources: list[Stored]) -> None:
+def _merge(objects: Objects, peer: str, sources: list[_Object]) -> None:
     """Replace these audit objects of the node ``peer`` by a single one with all their entries.
     Unreadable objects are not deleted, so that readers go on reporting them."""
-    contents = {stored.name: _get(objects, stored, errors=[]) for stored in sources}
+    contents = {listed.stored.name: rows for listed, rows in _get_all(objects, sources, errors=[])}
     entries = {at: entry for rows in contents.values() for at, entry in rows}
     if entries:
         _put(objects, peer, sorted(entries.items()), read_back=True)
@@ -106,27 +116,31 @@ def _merge(objects: Objects, peer: str, sources: list[Stored]) -> None:
 def search(objects: Objects, wanted: ReadAudit, except_peers: Collection[str]) -> Archived:
     """Return the newest ``wanted.limit`` entries that match, of all nodes but ``except_peers``."""
     matches: dict[tuple[int, str], AuditEntry] = {}
-    errors: list[str] = []
-    for listed in sorted(_list(objects), key=lambda listed: listed.newest, reverse=True):
-        before = time_limit(wanted, listed.peer)
-        if listed.peer in except_peers or listed.oldest >= before:
-            continue
+    is_complete = True
+    listing = [
+        listed
+        for listed in sorted(_list(objects), key=lambda listed: listed.newest, reverse=True)
+        if listed.peer not in except_peers and listed.oldest < time_limit(wanted, listed.peer)
+    ]
+    for listed, entries in _get_all(objects, listing, errors=[]):
         if len(matches) == wanted.limit and listed.newest < min(matches)[0]:
             break
-        for at, entry in _get(objects, listed.stored, errors):
+        before = time_limit(wanted, listed.peer)
+        is_complete &= bool(entries)
+        for at, entry in entries:
             if at < before and wanted.app in ("", entry.app) and wanted.key in ("", entry.key):
                 matches[at, listed.peer] = entry
         matches = dict(sorted(matches.items(), reverse=True)[: wanted.limit])
     rows = [(at, peer, entry) for (at, peer), entry in matches.items()]
-    return Archived(rows, is_complete=not errors)
+    return Archived(rows, is_complete=is_complete)
 
 
 def all_entries(objects: Objects, errors: list[str]) -> Iterator[AuditEntry]:
     """Yield every entry once, node by node. ``errors`` gets a line for each unreadable object."""
     seen: set[tuple[str, int]] = set()
-    for listed in sorted(_list(objects)):
+    for listed, rows in _get_all(objects, sorted(_list(objects)), errors):
         seen = {(peer, at) for peer, at in seen if peer == listed.peer and at >= listed.oldest}
-        for at, entry in _get(objects, listed.stored, errors):
+        for at, entry in rows:
             if (listed.peer, at) not in seen:
                 seen.add((listed.peer, at))
                 yield entry
@@ -136,9 +150,13 @@ def copy(source: Objects, target: Objects) -> list[str]:
     """Copy the audit log from an old cluster's objects to those of the cluster that is restored
     from it. Returns an error message for each unreadable object."""
     errors: list[str] = []
-    for listed in _list(source):
+    copied = {listed[:3] for listed in _list(target)}
+
+    def copy_object(listed: _Object) -> None:
         if rows := _get(source, listed.stored, errors):
             _put(target, listed.peer, rows)
+
+    source.run_all(copy_object, [listed for listed in _list(source) if listed[:3] not in copied])
     return errors
 
 

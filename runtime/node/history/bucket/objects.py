@@ -7,14 +7,13 @@ name, so it cannot overwrite an object (H8), even if a request is repeated or tw
 from __future__ import annotations
 
 import importlib
-import os
+import os.path
 import re
+import threading
 import time
 from collections import Counter
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence, Sized
 from contextlib import contextmanager, suppress
-from datetime import timedelta
-from functools import cached_property
 from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -26,15 +25,16 @@ from runtime.common.machine.directories import (
     sync_file,
     sync_foreign_directory,
 )
-from runtime.node.history import errors
+from runtime.node.history.bucket import s3
 from runtime.node.history.bucket.encryption import BLOCK, BucketError, Secret
+from runtime.node.history.bucket.overlap import AT_ONCE, overlapping, read_ahead
+from runtime.node.history.bucket.s3 import Busy, Interrupted, Unavailable
 
 if TYPE_CHECKING:
     from obstore.store import LocalStore, S3Store
 
-TIMEOUT: Final = 30.0
-"""The timeout of one request to the bucket, in seconds. Large objects are transferred in several
-requests."""
+INTERRUPTIONS: Final = 8
+"""A transfer fails when its connection has broken this many times in a row."""
 _PART: Final = 8 << 20
 _PAGE: Final = 1000
 """How many objects S3 lists in one response."""
@@ -42,10 +42,10 @@ _DRAFT: Final = "#1"
 """The suffix of an object's file while it is being written, if the bucket is a local directory.
 obstore leaves such files out of its listings."""
 _CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
-
-
-class Unavailable(BucketError, errors.Unavailable):
-    """The bucket does not respond, or it rejects the request."""
+_NAME: Final = re.compile(r"((db|audit)/[^/]+|(?!db/)\w+)/[^/~]+~[0-9a-f]+(-[0-9a-f]{16})?")
+"""The form of our objects' names. Consoles, copying tools and people add others, such as an empty
+object for each folder."""
+_PROBE: Final = "probe"
 
 
 class Missing(BucketError):
@@ -104,8 +104,10 @@ class Objects:
         url: ``s3://bucket[/prefix]``, or the absolute path of an existing directory.
         cluster: The cluster's id, which is its prefix below ``url``.
         secret: Encrypts and decrypts all objects.
-        timeout: Seconds for one request.
-        store: The client of the bucket. By default it is made from ``url`` and the environment.
+        timeout: The seconds without progress after which a request fails.
+        store: The client of a simulated bucket, whose requests are made one at a time.
+        patient: Whether to repeat a failed request for minutes, as a command must. A node repeats
+            its work itself, and reports the failure meanwhile.
     """
 
     def __init__(
@@ -113,9 +115,10 @@ class Objects:
         url: str,
         cluster: str,
         secret: Secret,
-        timeout: float = TIMEOUT,
+        timeout: float = s3.TIMEOUT,
         *,
         store: S3Store | None = None,
+        patient: bool = False,
     ) -> None:
         if not url.startswith(("s3://", "/")):
             raise ValueError(f"{url!r} is neither in S3 nor an absolute path")
@@ -128,15 +131,30 @@ class Objects:
         self.requests = Counter[str]()
         """The number of requests made to the bucket so far, by kind: ``put``, ``get``, ``list`` and
         ``delete``."""
-        self._timeout = timedelta(seconds=timeout)
+        self.keeps_versions = False
+        """Whether an upload has shown that the bucket keeps objects after their deletion."""
+        self._timeout = timeout
         self._given_store = store
+        self._patient = patient
+        self._needs_checksums = False
+        self._stores: dict[tuple[int, bool], S3Store] = {}
+        self._creating = threading.Lock()
         self._uploading: list[str] = []
         """For each upload in progress, the id of the key that encrypts it."""
         self._directory = Path(url) if url.startswith("/") else None
 
+    @classmethod
+    def for_command(cls, url: str, cluster: str, secret: Secret) -> Objects:
+        """Return a patient client, after a request that reports a wrong address within seconds."""
+        with suppress(Busy):
+            cls(url, cluster or _PROBE, secret).list(_PROBE)
+        return cls(url, cluster, secret, patient=True)
+
     def of_cluster(self, cluster: str) -> Objects:
         """Return the objects of another cluster in the same bucket."""
-        return Objects(self.url, cluster, self.secret, store=self._given_store)
+        return Objects(
+            self.url, cluster, self.secret, store=self._given_store, patient=self._patient
+        )
 
     def with_secret(self, secret: Secret) -> Objects:
         """Return a client for the same cluster's objects that encrypts and decrypts with
@@ -148,9 +166,47 @@ class Objects:
         those of the uploads in progress."""
         return sorted({self.secret.id.hex(), *self._uploading})
 
+    def each[T, R](
+        self,
+        work: Callable[[T], R],
+        items: Iterable[T],
+        size: Callable[[T], int] = lambda _: 0,
+        at_once: int = AT_ONCE,
+    ) -> Iterator[R]:
+        """Map ``items`` with ``work``, which makes requests. See :func:`overlapping`."""
+        if self._given_store is not None or (isinstance(items, Sized) and len(items) < 2):
+            return map(work, items)
+        return overlapping(work, items, size, at_once)
+
+    def run_all[T](
+        self,
+        work: Callable[[T], object],
+        items: Iterable[T],
+        size: Callable[[T], int] = lambda _: 0,
+    ) -> None:
+        """Call ``work`` for all items as :meth:`each` does, and wait for it."""
+        for _ in self.each(work, items, size):
+            pass
+
+    def probe(self) -> str:
+        """Try each kind of request that a backup needs. Returns a warning, or an empty string."""
+        name = self.put(f"{_PROBE}/whole", [b""])
+        with suppress(Interrupted):
+            self._put(f"{_PROBE}/parts~{randomness.name()}", self.secret, iter([b""]), part=0)
+        listing = self.list(_PROBE)
+        new = [stored for stored in listing if stored.name == name]
+        if not new:
+            raise Unavailable(f"the bucket {self.url} does not list new objects; use another one")
+        self.read(new[0])
+        self.delete([stored.name for stored in listing])
+        with suppress(Busy):
+            return self.delete_drafts([_PROBE])
+        return ""
+
     def put(self, stem: str, chunks: Iterable[bytes], *, read_back: bool = False) -> str:
         """Store a new object durably, and return its name, ``STEM~RANDOM-KEY_ID``. With
-        ``read_back``, it is then downloaded and authenticated by :meth:`get`."""
+        ``read_back``, it is then downloaded and authenticated by :meth:`get`. A list of chunks is
+        sent in one request, so a crash leaves no parts of it."""
         secret = self.secret
         key_id = secret.id.hex()
         name = f"{stem}~{randomness.name()}-{key_id}"
@@ -164,8 +220,9 @@ class Objects:
                 pass
         return name
 
-    def _put(self, name: str, secret: Secret, chunks: Iterable[bytes]) -> int:
-        """Encrypt and store an object, and return its size as stored."""
+    def _put(self, name: str, secret: Secret, chunks: Iterable[bytes], part: int = _PART) -> int:
+        """Encrypt and store an object, and return its size as stored. A stream that reaches about
+        ``part`` bytes is sent as a multipart upload."""
         path = self._path(name)
         size = 0
 
@@ -175,30 +232,47 @@ class Objects:
             return block
 
         blocks = map(counted, secret.encrypt(path, chunks))
-        first = list(islice(blocks, _PART // BLOCK))
-        with self._request("put"):
-            if self._directory is not None:
+        in_one_request = isinstance(chunks, Sized)
+        first = list(islice(blocks, None if in_one_request else part // BLOCK + 1))
+        if self._directory is not None:
+            with self._request("put"):
                 _write_file(self._directory, path, chain(first, blocks))
-            elif len(first) < _PART // BLOCK:
-                self._store.put(path, b"".join(first), use_multipart=False)
-            else:
-                self._store.put(path, chain(first, blocks), chunk_size=_PART, max_concurrency=2)
+        elif in_one_request or len(first) <= part // BLOCK:
+            self._put_whole(path, b"".join(first))
+        else:
+            # The blocks may come from a download, which obstore cannot run within an upload.
+            rest = chain(first, read_ahead(blocks))
+            with self._request("put"):
+                self._store(_PART).put(path, rest, chunk_size=_PART, max_concurrency=2)
         return size
+
+    def _put_whole(self, path: str, data: bytes) -> None:
+        had_checksums = self._needs_checksums
+        try:
+            with self._request("put"):
+                version = self._store(len(data)).put(path, data, use_multipart=False)["version"]
+                self.keeps_versions = version not in (None, "null")
+        except Unavailable:
+            if had_checksums == self._needs_checksums:
+                raise
+            self._put_whole(path, data)
 
     def get(self, stored: Stored) -> Iterator[bytes]:
         """Download and decrypt an object, and yield its contents in blocks. They are complete only
         if the iterator ends without an error. Raises :class:`Missing`, ``Damaged`` and
         ``WrongSecret``."""
         path = self._path(stored.name)
+        received = 0
 
-        def parts() -> Iterator[bytes]:
-            for start in range(0, stored.size, _PART):
-                with self._request("get", path):
-                    end = min(stored.size, start + _PART)
-                    part = bytes(self._store.get_range(path, start=start, end=end))
-                yield part
+        def rest() -> Iterator[bytes]:
+            nonlocal received
+            if received < stored.size:
+                response = self._store().get(path, options={"range": (received, stored.size)})
+                for piece in response.stream(BLOCK):
+                    received += len(piece)
+                    yield bytes(piece)
 
-        return self.secret.decrypt(path, parts())
+        return self.secret.decrypt(path, self._resuming("get", rest, path))
 
     def read(self, stored: Stored) -> bytes:
         """Download and decrypt an object, and return its whole contents. Raises the same errors as
@@ -212,45 +286,80 @@ class Objects:
     def stream(self, folder: str) -> Iterator[Stored]:
         """Yield all objects below ``folder`` in the bucket's own order, with only one page of the
         listing in memory."""
-        with self._request("list"):
+        last: str | None = None
+
+        def rest() -> Iterator[Stored]:
+            nonlocal last
             # obstore's types name Arrow, which is not installed.
-            pages = self._store.list(self._path(folder), chunk_size=_PAGE)  # pyright: ignore[reportUnknownMemberType]
+            pages = self._store().list(self._path(folder), offset=last, chunk_size=_PAGE)  # pyright: ignore[reportUnknownMemberType]
             for number, page in enumerate(pages):
                 if number:
                     self.requests["list"] += 1
                 for metadata in page:
-                    name = metadata["path"].partition("/")[2]
-                    yield Stored(name, metadata["size"], metadata["last_modified"].timestamp())
+                    last = metadata["path"]
+                    if _NAME.fullmatch(name := last.partition("/")[2]):
+                        yield Stored(name, metadata["size"], metadata["last_modified"].timestamp())
             # If the bucket is a directory, another node may have renamed a file into place without
             # having synced the folder yet. Sync it, because the caller may delete older copies on
             # the strength of this listing.
             self._sync(folder)
 
+        return self._resuming("list", rest)
+
     def clusters(self) -> Sequence[str]:
         """The ids of all clusters that have a prefix below the URL."""
-        with self._request("list"):
-            paths = self._store.list_with_delimiter(None)["common_prefixes"]  # pyright: ignore[reportUnknownMemberType]
+        paths = self._resuming(
+            "list",
+            lambda: self._store().list_with_delimiter(None)["common_prefixes"],  # pyright: ignore[reportUnknownMemberType]
+        )
         names = sorted(path.rpartition("/")[2] for path in paths)
         return [name for name in names if _CLUSTER.fullmatch(name)]
 
     def delete(self, names: Iterable[str]) -> None:
-        """Durably delete these objects. One that is gone already is no error."""
-        for name in names:
-            try:
-                with self._request("delete", name):
-                    self._store.delete(self._path(name))
-                    self._sync(name.rpartition("/")[0])
-            except Missing:
-                continue
+        """Durably delete these objects, in any order. One that is gone already is no error."""
 
-    def delete_drafts(self, folder: str) -> None:
-        """If the bucket is a local directory, durably delete the unfinished files that interrupted
-        uploads have left in ``folder``."""
-        if self._directory is not None:
+        def delete(name: str) -> None:
+            with suppress(Missing), self._request("delete", name):
+                self._store().delete(self._path(name))
+                self._sync(name.rpartition("/")[0])
+
+        self.run_all(delete, names)
+
+    def delete_drafts(self, folders: Collection[str]) -> str:
+        """Durably delete what unfinished uploads have left in these folders. If S3 does not allow
+        that, return a sentence that says what may be left, and otherwise an empty string."""
+        if self._directory is None:
+            return self._abort_uploads(folders) if folders and self._given_store is None else ""
+        for folder in folders:
             for draft in lookup.matching(self._directory / self._path(folder), f"*{_DRAFT}"):
                 with self._request("delete"):
                     draft.unlink(missing_ok=True)
                     self._sync(folder)
+        return ""
+
+    def _abort_uploads(self, folders: Collection[str]) -> str:
+        paths = {self._path(folder) for folder in folders}
+        left = "any unfinished upload, which could not be listed"
+        try:
+            with self._request("list"):
+                uploads = s3.Uploads(self.url, self._s3_store(0))
+                unfinished = [
+                    (path, upload_id)
+                    for path, upload_id in uploads.below(os.path.commonprefix([*paths]))  # noqa: RUF071
+                    if path.rpartition("/")[0] in paths
+                ]
+            for path, upload_id in unfinished:
+                left = f"{len(unfinished)} unfinished uploads, such as {path}"
+                with self._request("delete"):
+                    uploads.abort(path, upload_id)
+        except Unavailable as error:
+            if not re.search(r"AccessDenied|NotImplemented", str(error)):
+                raise
+            return (
+                f"the bucket keeps the parts of {left}; allow s3:ListBucketMultipartUploads and "
+                "s3:AbortMultipartUpload, or add a lifecycle rule that aborts such uploads"
+            )
+        return ""
 
     def _sync(self, folder: str) -> None:
         if self._directory is not None:
@@ -260,22 +369,41 @@ class Objects:
     def _path(self, name: str) -> str:
         return f"{self.cluster}/{name}"
 
-    @cached_property
-    def _store(self) -> LocalStore | S3Store:
-        from obstore.store import LocalStore, S3Store
+    def _store(self, size: int = 0) -> LocalStore | S3Store:
+        """Return the client for a request that sends ``size`` bytes."""
+        from obstore.store import LocalStore
 
-        if self._given_store is not None:
-            return self._given_store
         if self._directory is not None:
             return LocalStore(self._directory)
-        endpoint = os.environ.get("AWS_ENDPOINT_URL") or os.environ.get("AWS_ENDPOINT", "")
-        return S3Store.from_url(
-            self.url,
-            client_options={"timeout": self._timeout, "allow_http": endpoint.startswith("http:")},
-            # Retry only briefly here. Callers repeat a failed request themselves, and report the
-            # failure meanwhile.
-            retry_config={"max_retries": 2, "retry_timeout": self._timeout},
-        )
+        return self._given_store or self._s3_store(size)
+
+    def _s3_store(self, size: int) -> S3Store:
+        timeouts = s3.upload_timeouts(size)
+        checksums = self._needs_checksums
+        with self._creating:
+            if (timeouts, checksums) not in self._stores:
+                self._stores[timeouts, checksums] = s3.client(
+                    self.url, timeouts * self._timeout, patient=self._patient, checksums=checksums
+                )
+        return self._stores[timeouts, checksums]
+
+    def _resuming[T](
+        self, kind: str, rest: Callable[[], Iterable[T]], name: str = ""
+    ) -> Iterator[T]:
+        """Yield the items of a response. If its connection breaks, call ``rest`` again, which
+        requests those that it has not yielded yet."""
+        interruptions = 0
+        while True:
+            try:
+                with self._request(kind, name):
+                    for item in rest():
+                        interruptions = 0
+                        yield item
+                return
+            except Interrupted:
+                interruptions += 1
+                if interruptions == INTERRUPTIONS:
+                    raise
 
     @contextmanager
     def _request(self, kind: str, name: str = "") -> Generator[None]:
@@ -288,13 +416,8 @@ class Objects:
         try:
             yield
         except (BaseError, OSError) as error:
-            if name and isinstance(error, FileNotFoundError):
+            if name and isinstance(error, FileNotFoundError) and "NoSuchBucket" not in str(error):
                 raise Missing(f"the object {name} is missing") from None
-            cause = " ".join(str(error).partition("Debug source")[0].split())[:400]
-            # Without a key, the client falls back to the metadata service of an EC2 machine.
-            if "/latest/api/token" in cause and not os.environ.get("AWS_ACCESS_KEY_ID"):
-                cause = (
-                    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set in the node's "
-                    "environment, and this machine has no instance role"
-                )
-            raise Unavailable(f"the bucket {self.url} fails: {cause}") from None
+            # AWS's object lock demands a checksum, which some other services reject.
+            self._needs_checksums |= "with Object Lock parameters" in str(error)
+            raise s3.failure(self.url, error) from None

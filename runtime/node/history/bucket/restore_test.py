@@ -12,8 +12,9 @@ from typing import Final
 
 from protocol.wire.records import Origin, Position
 from runtime.common.machine.reserve import DiskReserve, Reservation
-from runtime.node.history.bucket.objects import Missing, Unavailable
+from runtime.node.history.bucket.objects import Missing
 from runtime.node.history.bucket.prefix import Listing, Prefix
+from runtime.node.history.bucket.s3 import Unavailable
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Gap, HistoryError
 from runtime.node.history.timeline import Timeline
@@ -88,8 +89,7 @@ def _rows(
     history = History(scratch / origin.history)
     try:
         history.create()
-        for segment in needed:
-            prefix.get(listing[segment], history.file(segment))
+        prefix.get_all(listing, dict.fromkeys(needed), history.path)
         history.materialize(origin, file := scratch / "restored.sqlite", room)
         return contents.digest_of_file(file)
     finally:

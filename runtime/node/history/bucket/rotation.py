@@ -14,7 +14,7 @@ See ``specs/design/backup.md#rotating-the-secret``.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import groupby, islice
 from typing import Final
 
 import msgspec
@@ -26,6 +26,7 @@ from runtime.node.history.bucket.objects import Missing, Stored
 from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.bucket.source import thread
 from runtime.node.history.errors import HistoryError
+from runtime.node.history.transfer import run_for_each
 from runtime.node.network.peer_query import PeerQuery
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Service
@@ -38,6 +39,7 @@ _FOLDERS: Final = ("catalog", "journal", "restored", "audit", "db")
 because a node that restarts encrypts with the catalog's key."""
 _BATCH: Final = 1000
 """How many objects of an old key are taken from a listing at a time."""
+_AT_ONCE: Final = 8
 _COUNTING: Final = "The objects of the backup that need an older key are being counted"
 _KEEP: Final = "Keep all keys in history.secret_file."
 
@@ -135,22 +137,44 @@ class SecretRotation(Service):
                 "delete the other lines on every node, and restart the nodes one at a time.",
             )
             return
-        failure = None
-        for folder in (folder for folder, count in counts.items() if count):
-            outdated = self._outdated(folder)
-            while batch := await thread(list[Stored], islice(outdated, _BATCH)):
-                for stored in batch:
+        failures: list[HistoryError] = []
+        errors: list[Exception] = []
+        limiter = trio.CapacityLimiter(_AT_ONCE)
+
+        async def replace(objects: list[Stored]) -> bool:
+            """Return whether the bucket fails, which cancels the other calls."""
+            nonlocal remaining
+            async with limiter:
+                for stored in objects:
                     self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
                     try:
                         await self._bucket.reencrypt(stored)
                     except Missing:
                         pass  # A compaction has deleted the object meanwhile.
                     except (Damaged, WrongSecret) as error:
-                        failure = error
+                        failures.append(error)
                         continue
+                    except (HistoryError, OSError) as error:
+                        errors.append(error)
+                        return True
                     remaining -= 1
-        if failure is not None:
-            raise HistoryError(f"{remaining} objects cannot be rewritten, for example: {failure}")
+            return False
+
+        for folder in (folder for folder, count in counts.items() if count):
+            if folder == "journal":
+                await self._bucket.empty_journal()
+                remaining -= counts[folder] - await thread(self._count, folder)
+            outdated = self._outdated(folder)
+            while batch := await thread(list[Stored], islice(outdated, _BATCH)):
+                # The objects of one history share its lock, so only different ones can overlap.
+                groups = groupby(batch, lambda stored: stored.name.rpartition("/")[0])
+                await run_for_each([[*group] for _, group in groups], replace)
+                if errors:
+                    raise errors[0]
+        if failures:
+            raise HistoryError(
+                f"{remaining} objects cannot be rewritten, for example: {failures[-1]}"
+            )
         self._report(_COUNTING, _KEEP)
 
     def _outdated(self, folder: str) -> Iterator[Stored]:

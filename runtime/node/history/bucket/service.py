@@ -60,7 +60,7 @@ members have uploaded nearly all of its writes as segments."""
 LATE_S: Final = 30.0
 """The status warns when the backup is behind by more than ``history.lag`` plus this many seconds,
 or when its lag has been unknown for this many seconds."""
-_UPLOADS: Final = 4
+_UPLOADS: Final = 8
 _SWEEP_S: Final = 3600.0
 _OVERDUE: Final = 1.0
 """A value for ``_Uploaded.expires`` that is always in the past, so that every sweep checks the
@@ -208,6 +208,10 @@ class Bucket(Service):
         self._erased: dict[str, bool] = {}
         """For each incarnation that this node has begun to erase from the bucket, whether it has
         finished."""
+        self._left: dict[str, str] = {}
+        """For each erased incarnation, what the bucket keeps of its unfinished uploads, if any."""
+        self._recovering: set[str] = set()
+        """The incarnations whose writes in the journal wait to be moved into segments."""
         self._skipped_tests: dict[str, str] = {}
         """For each incarnation whose last restore test could not be completed, the reason."""
         self._failed_tests: dict[str, str] = {}
@@ -571,8 +575,8 @@ class Bucket(Service):
         listing = self._prefix.listing(history)
         theirs = Timeline(history, listing)
         plans = (theirs.plan(Origin(history, position)) for position in positions)
-        for segment in dict.fromkeys(needed for plan in plans for needed in plan.segments):
-            self._prefix.get(listing[segment], None)
+        needed = dict.fromkeys(segment for plan in plans for segment in plan.segments)
+        self._prefix.get_all(listing, needed, None)
 
     async def evict(self, incarnation: str, generation: int) -> bool:
         """Delete the local segments of a database that was verified to be in the bucket, except for
@@ -693,7 +697,8 @@ class Bucket(Service):
     async def reencrypt(self, stored: Stored) -> None:
         """Replace an object that is encrypted with an old key by one with the current key. This
         takes the same locks as the deletion of a dropped database, so that it never puts back an
-        object that was just deleted."""
+        object that was just deleted. A journal object is left to :meth:`empty_journal`, because a
+        reader that misses one looks for its writes only in the segments."""
         folder, _, rest = stored.name.partition("/")
         scratch = self._directory / rewriting.SCRATCH
         replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._reserve)
@@ -703,16 +708,11 @@ class Bucket(Service):
             async with self._locks(history), self._compacting if is_dropped else nullcontext():
                 await thread(replace)
             return
-        async with self._compacting:
-            if folder != "journal":
+        if folder != "journal":
+            async with self._compacting:
                 await thread(replace)
-                return
-            # Compact a journal object instead of copying it, because a reader that misses one
-            # looks for its writes only in the segments.
-            await thread(lambda: self._expire_again(self._prefix.compact([stored], self._erased)))
-            await self._save_stale()
-            if because := self._prefix.unreadable.get(stored.name):
-                raise encryption.Damaged(because)
+        elif because := self._prefix.unreadable.get(stored.name):
+            raise encryption.Damaged(because)
 
     # The journal.
 
@@ -813,13 +813,25 @@ class Bucket(Service):
         none. The database's writes in the journal are first moved into segments, so that
         :attr:`source` can fetch that position."""
 
-        def find() -> Position | None:
-            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
-            return Timeline(incarnation, self._prefix.listing(incarnation)).head()
+        def compact(only: set[str]) -> None:
+            self._prefix.compact(self._prefix.journal(), self._erased, only)
 
         await self._opened()
+        self._recovering.add(incarnation)
         async with self._compacting:
-            return await thread(find)
+            # One pass over the journal serves all the recoveries that have waited for it.
+            if incarnation in (waiting := self._recovering.copy()):
+                await thread(compact, waiting)
+                self._recovering -= waiting
+        return Timeline(incarnation, await thread(self._prefix.listing, incarnation)).head()
+
+    async def empty_journal(self) -> None:
+        """Move all that the journal has into segments and the catalog."""
+        prefix = self._prefix
+        await self._opened()
+        async with self._compacting:
+            await thread(lambda: self._expire_again(prefix.compact(prefix.journal(), self._erased)))
+        await self._save_stale()
 
     # Deleting.
 
@@ -840,8 +852,8 @@ class Bucket(Service):
 
         def erase() -> None:
             self._prefix.update(drop)
-            self._prefix.compact(self._prefix.journal(), self._erased, only=incarnation)
-            self._prefix.erase(incarnation)
+            self._prefix.compact(self._prefix.journal(), self._erased, only=[incarnation])
+            self._left[incarnation] = self._prefix.erase([incarnation])
             for name, because in [*self._prefix.unreadable.items()]:
                 if not name.startswith("db/"):
                     raise BucketError(
@@ -860,12 +872,21 @@ class Bucket(Service):
         self._erased[incarnation] = True
         return ""
 
+    def unerased(self, incarnations: Iterable[str]) -> list[str]:
+        """Return a sentence for each thing that the bucket may keep of these erased databases."""
+        left = {self._left.get(incarnation, "") for incarnation in incarnations}
+        if self.objects.keeps_versions:
+            left.add("the bucket keeps old versions of objects, until its own rules delete them")
+        return sorted(left - {""})
+
     async def detach_forks(self, source: str) -> None:
         """Detach each history in the bucket that has segments of the history ``source``. That needs
         no member's files, so it includes evicted and dropped forks."""
         await self._opened()
         scratch = self._directory / rewriting.SCRATCH
-        for fork in await thread(self._prefix.forks, source):
+        forks = await thread(self._prefix.forks, source)
+        await thread(self.objects.delete_drafts, [f"db/{fork}" for fork in forks])
+        for fork in forks:
             record = self._state.records.get(fork)
             start = record and record.generation.start
             # These are the locks under which a history is deleted, so no checkpoint outlives it.
@@ -937,8 +958,7 @@ class Bucket(Service):
             return
 
         def expire() -> None:
-            for incarnation in expired:
-                self._prefix.erase(incarnation)
+            self._prefix.erase(expired)
             self._prefix.update(Catalog(), forget=expired)
 
         async with self._compacting:
@@ -1036,7 +1056,7 @@ class Bucket(Service):
         scratch = self._directory / _SURVEY
         self._directory.mkdir(mode=0o700, exist_ok=True)
         try:
-            survey = backup.survey(self._prefix, scratch, lambda _: None)
+            survey = backup.survey(self._prefix, scratch)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
         behind: dict[str, list[str]] = {}

@@ -15,7 +15,7 @@ from runtime.node.history.bucket.prefix import Listing, Prefix
 from runtime.node.history.segment import Segment
 
 _LISTINGS: Final = 64
-_THREADS: Final = 16
+_THREADS: Final = 32
 _limiter = trio.lowlevel.RunVar[trio.CapacityLimiter]("bucket threads")
 
 

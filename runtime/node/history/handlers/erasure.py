@@ -139,6 +139,8 @@ class Erasures(Service):
             )
         elif not erased:
             detail = "no node has a dropped database of this name"
+        elif self._bucket is not None:
+            detail += "".join(f", but {left}" for left in self._bucket.unerased(erased))
         return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
 
     async def _until_erased(self, order: Order) -> dict[str, str]:

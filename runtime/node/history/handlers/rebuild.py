@@ -13,15 +13,15 @@ See ``specs/design/backup.md#restoring-a-cluster``.
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Callable
-from contextlib import suppress
+import shutil
+from collections.abc import Callable, Container
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
 import structlog
 import trio
-from attrs import frozen
+from attrs import evolve, frozen
 
 from protocol.local import overload
 from protocol.reconfigure import orders, successor
@@ -39,7 +39,7 @@ from runtime.node.history.bucket.catalog import Catalog, Database, Profile
 from runtime.node.history.bucket.copying import Copier
 from runtime.node.history.bucket.encryption import BucketError
 from runtime.node.history.bucket.objects import Objects
-from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.bucket.prefix import Prefix, history_of
 from runtime.node.history.bucket.source import thread
 from runtime.node.history.handlers import reconfiguration
 from runtime.node.history.handlers.backups import SUPERSEDED, WAIVER
@@ -56,6 +56,10 @@ _SUCCESSORS_S: Final = 300.0
 
 log = structlog.stdlib.get_logger("bucket")
 
+type Progress = Callable[[str, int], AbstractContextManager[Callable[[int], object]]]
+"""Shows a step, given its label and its size in bytes, or 0 if that is unknown. The context's value
+is called with the bytes that were done since its last call."""
+
 
 @frozen
 class Request:
@@ -65,13 +69,12 @@ class Request:
         source: The old cluster's objects in the bucket.
         at: The time to restore, in Unix nanoseconds, or None for the newest write.
         partial: Whether to restore what is there even if the backup is incomplete.
-        advance: A progress callback, which is called with 1 for each step of the work.
     """
 
     source: Prefix
     at: int | None = None
     partial: bool = False
-    advance: Callable[[int], object] = lambda _steps: None
+    progress: Progress = lambda _label, _size: nullcontext(lambda _done: None)
 
 
 @frozen
@@ -109,17 +112,20 @@ def prepare(
         OSError: The data directory cannot be written.
     """
     source = request.source
-    with tempfile.TemporaryDirectory(dir=data_dir, prefix=".survey-") as scratch:
-        spool = Path(scratch, "journal")
-        survey = backup.survey(source, spool, request.advance)
+    # The name is fixed, so that a repetition replaces what a killed attempt has left.
+    spool = data_dir / ".journal"
+    with ExitStack() as stack:
+        stack.callback(shutil.rmtree, spool, ignore_errors=True)
+        with request.progress("Examining the backup", 0):
+            survey = backup.survey(source, spool)
         new = settle(survey.profile)
         copier = Copier(source, spool, Directories(data_dir).histories, new.prefix, request.at)
         losses = [*survey.losses, *copier.dropped_since(survey.dropped)]
         _check(losses, request)  # Check the losses before the copy, which may take long.
-        if new.prefix is not None:
-            _clear(new.prefix, source)
+        begun = () if new.prefix is None else _resume(new.prefix, source, survey.sizes)
         old = [(database.latest, newest) for database, newest in survey.databases]
-        copies = copier.copy(old, request.advance)
+        with request.progress("Copying the backup", sum(survey.sizes.values())) as advance:
+            copies = evolve(copier, begun=begun, advance=advance).copy_all(old, survey.sizes)
     losses += [loss for copied in copies for loss in copied.losses]
     _check(losses, request)
     records = tuple(
@@ -156,17 +162,26 @@ def _listed(items: list[str]) -> str:
     return "; ".join(items[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
 
 
-def _clear(target: Prefix, source: Prefix) -> None:
-    """Delete the histories that an interrupted restore has copied to ``target``. Raises
-    :class:`BucketError` instead if ``target`` is an existing cluster's backup, which happens if the
-    data directory still has that cluster's secret."""
+def _resume(target: Prefix, source: Prefix, wanted: Container[str]) -> set[str]:
+    """Return those of the ``wanted`` histories that an interrupted restore has begun to copy to
+    ``target``, and delete the rest. Raises :class:`BucketError` instead if ``target`` is an existing
+    cluster's backup, which happens if the data directory still has that cluster's secret."""
     objects = target.objects
     if objects.cluster == source.objects.cluster or objects.list("catalog"):
         raise BucketError(
             f"this data directory has the secret of the cluster {objects.cluster}, which has a "
             "backup already; use an empty data directory"
         )
-    objects.delete(stored.name for stored in objects.list("db"))
+    begun: set[str] = set()
+    unwanted: list[str] = []
+    for stored in objects.stream("db"):
+        history = history_of(stored.name)
+        if history in wanted and stored.key_id == objects.secret.id.hex():
+            begun.add(history)
+        else:
+            unwanted.append(stored.name)
+    objects.delete(unwanted)
+    return begun
 
 
 def _catalog(founding: Founding, profile: Profile | None) -> Catalog:

@@ -20,6 +20,7 @@ from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import PAGE, Rejected
 from runtime.common.operations.history import Recovered
 from runtime.node.history.bucket.catalog import Catalog
+from runtime.node.history.bucket.s3 import Busy
 from runtime.node.history.bucket.service import Bucket
 from runtime.node.history.errors import HistoryError
 from runtime.node.history.handlers import reconfiguration
@@ -103,9 +104,11 @@ class Recovery(Service):
         if self._bucket is None or arguments.without_bucket:
             return Catalog()
         with _needing_bucket():
-            return await self._bucket.catalog(
-                0 if arguments.all or arguments.dry_run else _CATALOG_S
-            )
+            if not (arguments.all or arguments.dry_run):
+                return await self._bucket.catalog(_CATALOG_S)
+            # This one pass over the journal serves the catalog, and then each database.
+            await self._bucket.empty_journal()
+            return await self._bucket.catalog(0)
 
     def _only_in_bucket(self, arguments: operations.Recover, catalog: Catalog) -> list[Record]:
         """Return the records of the requested databases that are in the bucket's catalog, but that
@@ -185,7 +188,7 @@ def _needing_bucket() -> Generator[None]:
         yield
     except HistoryError as error:
         detail = f"the bucket may have newer writes: {error}; retry, or go on without it"
-        raise Rejected(detail, "unavailable") from None
+        raise Rejected(detail, "busy" if isinstance(error, Busy) else "unavailable") from None
 
 
 def _result(record: Record, recovered: bool, detail: str) -> Recovered:

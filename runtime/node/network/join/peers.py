@@ -15,6 +15,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from runtime.common.machine.ports import family_of
 from runtime.common.settings.kinds import Address
 from runtime.node.network.join import client
 from runtime.node.network.join.client import NotJoined, NotYet
@@ -79,9 +80,8 @@ def _has_no_cluster(url: str) -> bool:
 def _announcing(listen: Address) -> Generator[None]:
     """While the block runs, announce to every machine that connects that this one has no
     cluster."""
-    family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
     try:
-        listener = socket.create_server(listen, family=family)
+        listener = socket.create_server(listen, family=family_of(listen.host))
     except OSError as error:
         raise NotJoined(f"node.join_listen, {listen}, cannot be used: {error.strerror}") from None
 

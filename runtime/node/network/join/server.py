@@ -183,7 +183,10 @@ class JoinServer:
         elif not token.is_preshared and token.expires <= clock.now():
             reason = f"the token expired at {_utc(token.expires)}"
         elif (welcome := self._welcome()) is None:
-            later = b"it is still syncing with its cluster; try again, or use another node"
+            later = (
+                b"it is still syncing with its cluster; try again, or use another node. If half of "
+                b"the machines or more are lost, first run `torpor node retire PEER` there for each"
+            )
             return _response(HTTPStatus.SERVICE_UNAVAILABLE, later)
         else:
             body = msgspec.json.encode(welcome)

@@ -63,7 +63,7 @@ def rows_of(file: Path) -> list[Any]:
 def restorable(directory: Path, url: str) -> dict[str, list[Any]]:
     """The rows that the bucket alone gives for each database, by plain SQLite."""
     prefix, found = opened(directory, url), dict[str, list[Any]]()
-    survey = backup.survey(prefix, spool := directory / "spool", lambda _: None)
+    survey = backup.survey(prefix, spool := directory / "spool")
     for database, origin in survey.databases:
         (history := History(spool / origin.history)).create()
         for segment, copies in prefix.listing(origin.history).items():

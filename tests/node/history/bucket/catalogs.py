@@ -25,7 +25,7 @@ def database(
 
 
 def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
-    found = backup.survey(Prefix(prefix.objects), place / "spool", lambda _: None)
+    found = backup.survey(Prefix(prefix.objects), place / "spool")
     return {
         database.name: str(origin.position) for database, origin in found.databases
     }, found.losses

@@ -1,4 +1,5 @@
-"""A real S3 server for tests: SeaweedFS, on free loopback ports. `make test-tools` installs it."""
+"""A real S3 server for tests: SeaweedFS, on free loopback ports, behind a proxy that behaves like
+a cloud. `make test-tools` installs it."""
 
 from __future__ import annotations
 
@@ -14,6 +15,7 @@ from pathlib import Path
 import httpx
 from attrs import frozen
 
+from tests.node.history.bucket.cloud import Cloud, running
 from tests.ports import free_port
 
 KEY, SECRET = "torpor-test", "torpor-test-secret"
@@ -23,14 +25,16 @@ BUCKET = "backups"
 @frozen
 class Seaweed:
     process: subprocess.Popen[bytes]
+    cloud: Cloud
     environment: dict[str, str]
-    """The environment variables that a client needs."""
+    """The environment variables with which a client reaches the server through ``cloud``."""
     url: str = f"s3://{BUCKET}"
 
 
 @contextmanager
-def seaweed(directory: Path) -> Generator[Seaweed]:
-    """Run a server with one empty bucket, and its data in ``directory``."""
+def seaweed(directory: Path, host: str = "127.0.0.1") -> Generator[Seaweed]:
+    """Run a server with one empty bucket, and its data in ``directory``. Its proxy listens on the
+    address ``host``."""
     from obstore.exceptions import BaseError
     from obstore.store import S3Store
 
@@ -83,7 +87,8 @@ def seaweed(directory: Path) -> Generator[Seaweed]:
                 assert process.poll() is None, log.read_text()[-2000:]
                 assert time.monotonic() < deadline, log.read_text()[-2000:]
                 time.sleep(0.1)
-        yield Seaweed(process, environment)
+        with running(Cloud(ports["s3.port"], host)) as cloud:
+            yield Seaweed(process, cloud, environment | {"AWS_ENDPOINT_URL": cloud.endpoint})
     finally:
         process.kill()
         process.wait()

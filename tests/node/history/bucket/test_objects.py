@@ -12,7 +12,8 @@ import pytest
 
 from runtime.common.settings.load import SettingsError, load
 from runtime.node.history.bucket.encryption import BLOCK, HEAD, Damaged, Secret, WrongSecret
-from runtime.node.history.bucket.objects import Missing, Objects, Unavailable
+from runtime.node.history.bucket.objects import Missing, Objects
+from runtime.node.history.bucket.s3 import Unavailable
 from runtime.node.network import identity
 from tests.node.history.bucket.seaweed import Seaweed
 from tests.ports import free_port

@@ -23,8 +23,9 @@ from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, rewriting
 from runtime.node.history.bucket.catalog import Catalog
 from runtime.node.history.bucket.encryption import BucketError, Secret, WrongSecret
-from runtime.node.history.bucket.objects import Objects, Stored, Unavailable
+from runtime.node.history.bucket.objects import Objects, Stored
 from runtime.node.history.bucket.prefix import Entry, Prefix, Range, Serial, lacking
+from runtime.node.history.bucket.s3 import Unavailable
 from runtime.node.history.directory import History
 from runtime.node.history.errors import Damaged
 from runtime.node.history.handlers import rebuild
@@ -142,7 +143,7 @@ def test_erasure_keeps_writes_of_other_databases_in_the_same_journal_object(
 ) -> None:
     prefix.append("a", Entry([writes(1, 3), writes(1, 5, TWO)]))
     prefix.append("a", Entry([writes(5, 6, TWO)]))
-    prefix.compact(prefix.journal(), {ONE}, only=ONE)
+    prefix.compact(prefix.journal(), {ONE}, only=[ONE])
     assert (stored(prefix, tmp_path), stored(prefix, tmp_path, TWO)) == ([], [2, 3, 4, 5])
     assert [entry.ranges for _, entry in prefix.batches(prefix.journal())] == [[writes(5, 6, TWO)]]
 
@@ -226,7 +227,7 @@ def test_survey_gives_the_time_of_the_newest_write_that_can_be_restored(
 ) -> None:
     prefix.update(Catalog({ONE: database("a"), TWO: database("b", key=TWO)}))
     put(prefix, tmp_path, link(), writes(1, 4), writes(6, 8), link(TWO), writes(1, 2, TWO))
-    assert backup.survey(prefix, tmp_path / "spool", lambda _: None).newest == 4 / 1e9
+    assert backup.survey(prefix, tmp_path / "spool").newest == 4 / 1e9
 
 
 def test_survey_does_not_count_a_damaged_segment_and_notices_its_deletion(
@@ -238,10 +239,10 @@ def test_survey_does_not_count_a_damaged_segment_and_notices_its_deletion(
     damage(directory, copies[0].name)
     with pytest.raises(BucketError, match="is damaged"):
         prefix.get(copies, None)
-    ((_, origin),) = backup.survey(prefix, tmp_path / "spool", lambda _: None).databases
+    ((_, origin),) = backup.survey(prefix, tmp_path / "spool").databases
     assert origin.position == Position(1, 4)
     prefix.objects.delete([copies[0].name])
-    backup.survey(prefix, tmp_path / "spool", lambda _: None)
+    backup.survey(prefix, tmp_path / "spool")
     assert prefix.unreadable == {}
 
 

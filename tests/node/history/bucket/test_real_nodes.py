@@ -26,9 +26,10 @@ from runtime.cli.spawned.cluster import formed, node_rpc
 from runtime.cli.spawned.node import sections, write_settings
 from runtime.common.machine.directories import Directories
 from runtime.common.trust.key_ring import new_key
-from runtime.node.history.bucket import backup, objects
+from runtime.node.history.bucket import backup
 from runtime.node.history.bucket.catalog import Catalog
 from runtime.node.history.bucket.prefix import Prefix
+from runtime.node.history.bucket.s3 import TIMEOUT
 from runtime.node.history.directory import History
 from runtime.node.history.timeline import Timeline
 from tests.cli.command import torpor
@@ -387,7 +388,7 @@ async def test_hanging_bucket_delays_no_write_wake_or_shutdown(
         await until_backed_up(tmp_path, s3, users=[1])
         server.process.send_signal(signal.SIGSTOP)
         try:
-            with trio.fail_after(objects.TIMEOUT):  # so nothing has waited for a request's end
+            with trio.fail_after(TIMEOUT):  # so nothing has waited for a request's end
                 await fill(node, "users", 2)
                 await sleep([node], "users")
                 await fill(node, "users", 3)
@@ -573,12 +574,10 @@ async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_th
         assert restorable(tmp_path, directory) == {"users": [1, 2, 3]}
 
         # No member has this database, so nobody can repair its backup.
-        ((known, _),) = backup.survey(prefix, tmp_path / "spool", lambda _: None).databases
+        ((known, _),) = backup.survey(prefix, tmp_path / "spool").databases
         prefix.update(Catalog({"f" * 16 + "-1-00000000": replace(known, name="orphan")}))
         (loss,) = [
-            loss
-            for loss in backup.survey(prefix, tmp_path / "spool", lambda _: None).losses
-            if "orphan" in loss
+            loss for loss in backup.survey(prefix, tmp_path / "spool").losses if "orphan" in loss
         ]
 
         async def is_reported() -> bool:
