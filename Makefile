@@ -141,7 +141,7 @@ long: dev test-tools django-tests application-tools ## What is too long for CI: 
 	$(MAKE) sick
 	$(MAKE) chaos
 
-chaos: dev disk-tools ## Real nodes, 20 ms apart, with random faults of their machines; porcupine checks that the clients' results are linearizable (MINUTES=4 SEED=1)
+chaos: dev test-tools ## Real nodes, 20 ms apart, with random faults of their machines; porcupine checks that the clients' results are linearizable (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 power: dev disk-tools ## Power cuts during and after each operation that changes files; nothing acknowledged may be lost (ARGS='--cuts 100' SEED=1)

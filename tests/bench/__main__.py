@@ -22,7 +22,7 @@ from rich.console import Console
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.cli.spawned.node import NodeDidNotStart, until_interrupted
 from runtime.node.rqlited.binary import RqlitedMissing, find_binary
-from tests.bench import app, attacks, figures, plot, scale, tenants
+from tests.bench import app, attacks, bucket, figures, plot, scale, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
 from tests.bench.failover import failover
@@ -171,6 +171,12 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command = commands.add_parser("copies", help="local reads, and the memory for a first copy")
     command.add_argument("--megabytes", type=_at_least(100), default=500, help="(default: 500)")
     command.set_defaults(run=_copies, shown=("megabytes",), beside="remote; a tenth")
+
+    command = commands.add_parser("bucket", help="a restore and a recovery from a distant bucket")
+    command.add_argument(
+        "--case", action="append", choices=bucket.CASES, help="may be repeated (default: all)"
+    )
+    command.set_defaults(run=_bucket, shown=(), beside="plain downloads; the link")
 
     _add_app(commands.add_parser("app", help="pages, transactions and reports of a program"))
     _add_large(commands.add_parser("large", help="the life of one large tenant; needs root"))
@@ -371,6 +377,10 @@ async def _revert(directory: Path, given: Any, console: Console) -> list[Figure]
 
 async def _copies(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await copies(directory, given.megabytes, console)
+
+
+async def _bucket(directory: Path, given: Any, _console: Console) -> list[Figure]:
+    return await bucket.bucket(directory, given.case or bucket.CASES)
 
 
 async def _large(directory: Path, given: Any, console: Console) -> list[Figure]:

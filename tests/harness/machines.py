@@ -10,7 +10,14 @@ import os
 import shutil
 import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import (
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -111,10 +118,13 @@ class Machines:
         return [machine for machine in self.by_number.values() if not machine.lost]
 
     @asynccontextmanager
-    async def started(self, size: int) -> AsyncGenerator[None]:
-        """Form a cluster of ``size`` machines, and remove them all when the block ends."""
+    async def started(
+        self, size: int, server: Callable[[], AbstractContextManager[object]] = nullcontext
+    ) -> AsyncGenerator[None]:
+        """Form a cluster of ``size`` machines, and remove them all when the block ends. ``server``
+        runs on their network meanwhile."""
         network.switch()
-        with self._hardware, wall_clocks() as self._clocks:
+        with server(), self._hardware, wall_clocks() as self._clocks:
             cables, disks = zip(*map(self.install, range(1, size + 1)), strict=True)
             # A recording cannot be replayed if its disk was full, or lost power.
             options: dict[str, Any] = {"replayed": False, "cables": cables, "disks": disks}

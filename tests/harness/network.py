@@ -29,6 +29,8 @@ type Service = Literal["libp2p", "raft"]
 _PORTS: Final[Mapping[Service, int]] = {"libp2p": 4001, "raft": 7000}
 _SWITCH: Final = "switch"
 _NETWORK: Final = "10.83.0"
+ROUTER: Final = f"{_NETWORK}.254"
+"""The address at which the machines reach the caller."""
 _NOBODY: Final = "02:00:00:00:00:00"
 """A hardware address that no machine has."""
 _JUMBO_MTU: Final = "9000"

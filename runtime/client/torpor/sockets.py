@@ -32,8 +32,8 @@ Such a body fits into the gateway's receive buffer even if the gateway is not re
 
 def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
     """Return a TLS context with the system's certificates and the one in the file ``TORPOR_CA``, or
-    None if no address in ``peers`` uses https. Loading the certificates takes 50 ms, so it is avoided
-    if possible. Raises ValueError if that file cannot be read."""
+    None if no address in ``peers`` uses https. Loading the certificates takes 50 ms, so it is
+    avoided if possible. Raises ValueError if that file cannot be read."""
     if not any(peer.lower().startswith("https://") for peer in peers):
         return None
     context = ssl.create_default_context()
@@ -41,7 +41,9 @@ def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
         try:
             context.load_verify_locations(ca)
         except OSError as error:
-            raise ValueError(f"cannot read a CA's certificate from TORPOR_CA, {ca}: {error}") from None
+            raise ValueError(
+                f"cannot read a CA's certificate from TORPOR_CA, {ca}: {error}"
+            ) from None
     return context
 
 

@@ -187,6 +187,22 @@ def test_a_stream_keeps_pragmas_temporary_tables_and_stored_texts(db: Database) 
     assert stream.baton is None
 
 
+def test_skipped_step_has_no_error_and_an_sql_id_in_use_is_a_protocol_error(db: Database) -> None:
+    stream = Stream(db)
+    result = stream.request(transaction("SELECT nothing", "SELECT 2"))["result"]
+    assert [step is not None for step in result["step_results"]] == [1, 0, 0, 0, 1]
+    assert [step is not None for step in result["step_errors"]] == [0, 1, 0, 0, 0]
+    store = {"type": "store_sql", "sql_id": 7, "sql": "SELECT 7"}
+    reuse = [store, {"type": "close_sql", "sql_id": 7}, store]
+    assert [result["type"] for result in stream.pipeline(*reuse)] == ["ok"] * 3
+    assert stream.send(store).status_code == 400
+    with Socket(db.nodes[0].gateway, db.name, db.key) as socket:
+        for request in reuse:
+            socket.request(request)
+        socket.post(store)
+        assert socket.receive()["code"] == 1002
+
+
 def test_describe_request_does_not_run_its_statement(db: Database) -> None:
     stream = Stream(db)
     stream.run(TABLE)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import random
 import secrets
+from collections.abc import Generator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 import trio
 from attrs import define, field
@@ -21,7 +25,9 @@ from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
 from tests.harness.journal import SHOWN, Journal
 from tests.harness.machines import Machines
+from tests.harness.network import ROUTER
 from tests.launcher import Settings
+from tests.node.history.bucket.seaweed import BUCKET, seaweed
 
 NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
@@ -63,15 +69,16 @@ class Run:
 
     async def play(self) -> None:
         journal, checker = self.journal, build(self.directory)
-        (bucket := self.directory / "bucket").mkdir()
         (secret := self.directory / "bucket.secret").touch(0o600)
         secret.write_text(secrets.token_hex(32))
-        settings = SETTINGS | {"history": {"url": str(bucket), "secret_file": str(secret)}}
+        settings = SETTINGS | {
+            "history": {"url": f"s3://{BUCKET}/chaos", "secret_file": str(secret)}
+        }
         machines = Machines(self.directory, journal, settings, self.delay, CLIENT_LEASE_S)
         self._history = History(self.directory / "history.jsonl")
         past = Past(self._databases, self._history, self._chance("past"), journal)
         mirrors = Mirrors(self._databases, self._chance("mirrors"), journal)
-        async with machines.started(NODES), trio.open_nursery() as counting:
+        async with machines.started(NODES, self._bucket), trio.open_nursery() as counting:
             key = machines.present[0].node.key
             self._gateways = Gateways(machines, key)
             copies = Copies(self._databases, machines, key, self._chance("copies"), journal)
@@ -96,6 +103,14 @@ class Run:
             self._judge(checker)
             counting.cancel_scope.cancel()
         self.finished = True
+
+    @contextmanager
+    def _bucket(self) -> Generator[None]:
+        (directory := self.directory / "bucket").mkdir()
+        with seaweed(directory, ROUTER) as server, patch.dict(os.environ, server.environment):
+            server.cloud.misbehave()
+            server.cloud.latency = 0.1
+            yield
 
     def _chance(self, purpose: str) -> random.Random:
         """A generator for one purpose, so that the order of tasks does not change its draws."""

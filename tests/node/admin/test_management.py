@@ -199,8 +199,9 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     local = partial(torpor, "--data-dir", str(three.shared[2].data))
     Path("ca.pem").write_text(AUTHORITY.certificate())
     listens = ("--url", three.shared[2].gateway, "--key", three.operator)
-    by_address = torpor("create", "onnode/a", *listens, env={"SSL_CERT_FILE": "ca.pem"}, code=2)
-    assert "mismatch" in by_address.output, "the certificate is not valid for the node's address"
+    for variable in ("TORPOR_CA", "SSL_CERT_FILE"):
+        by_address = torpor("create", "onnode/a", *listens, env={variable: "ca.pem"}, code=2)
+        assert "mismatch" in by_address.output, "the certificate is not for the node's address"
     local("create", "onnode/a")
     local("sql", "onnode/a", "-c", "CREATE TABLE t (a)")
     local("export", "onnode/a", "a.db")

@@ -239,7 +239,7 @@ async def restore_from_a_backup(cluster: Cluster, disk: Disk) -> None:
     copier = Copier(prefix, cluster.directory / "spool", own.path.parent, target=None, at=None)
     newest = Origin(ID, Position(1, 5))
     with faulty(cluster, disk):
-        (copied,) = copier.copy([(cluster.publish(), newest)], lambda _: None)
+        copied = copier.copy(cluster.publish(), newest)
     assert (copied.generation.origin, copied.losses) == (newest, [])
     assert not disk.at_risk
     assert rows_at(own, 5) == upto(5)

@@ -13,8 +13,8 @@ there make it needless (H8). So nodes need no lease and no conditional put.
 
 Start with ``service``, which is a node's use of its bucket.
 
-- ``objects`` stores objects, after ``encryption``, in ``s3`` or a directory, and lets their requests
-  ``overlap``. ``prefix`` is the layout above.
+- ``objects`` stores objects, after ``encryption``, in ``s3`` or a directory, and lets their
+  requests ``overlap``. ``prefix`` is the layout above.
 - ``journal`` sends the newest writes, and ``lag`` measures how far the bucket is behind.
   ``catalog`` has what a new cluster needs beside the histories.
 - ``rewriting`` merges the objects of a history, and replaces those that have expired.

@@ -183,9 +183,10 @@ class Objects:
         work: Callable[[T], object],
         items: Iterable[T],
         size: Callable[[T], int] = lambda _: 0,
+        at_once: int = AT_ONCE,
     ) -> None:
         """Call ``work`` for all items as :meth:`each` does, and wait for it."""
-        for _ in self.each(work, items, size):
+        for _ in self.each(work, items, size, at_once):
             pass
 
     def probe(self) -> str:

@@ -1,6 +1,6 @@
 """What is particular to S3: the client's timeouts and retries, its errors, and unfinished uploads.
 
-Every call blocks. obstore is imported late, because only a node with a bucket needs it.
+Every call blocks. obstore and httpx are imported late, because a node may never need them.
 """
 
 from __future__ import annotations
@@ -14,8 +14,6 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Final, Literal
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree as ET
-
-import httpx
 
 from runtime.node.history import errors
 from runtime.node.history.bucket.encryption import BucketError
@@ -140,6 +138,7 @@ class Uploads:
         self._send("DELETE", self._prefix + path, {"uploadId": upload_id})
 
     def _send(self, method: Literal["GET", "DELETE"], key: str, query: dict[str, str]) -> bytes:
+        import httpx
         import obstore
         from obstore.store import S3Store
 

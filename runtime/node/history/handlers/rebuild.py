@@ -164,8 +164,9 @@ def _listed(items: list[str]) -> str:
 
 def _resume(target: Prefix, source: Prefix, wanted: Container[str]) -> set[str]:
     """Return those of the ``wanted`` histories that an interrupted restore has begun to copy to
-    ``target``, and delete the rest. Raises :class:`BucketError` instead if ``target`` is an existing
-    cluster's backup, which happens if the data directory still has that cluster's secret."""
+    ``target``, and delete the rest. Raises :class:`BucketError` instead if ``target`` is an
+    existing cluster's backup, which happens if the data directory still has that cluster's
+    secret."""
     objects = target.objects
     if objects.cluster == source.objects.cluster or objects.list("catalog"):
         raise BucketError(

@@ -92,6 +92,7 @@ class Cloud(ThreadingHTTPServer):
         self.upstream = upstream
         self.endpoint = f"http://{host}:{self.server_port}"
         self.chance = random.Random(0)
+        self._delayed: set[int] = set()
         self.reset()
 
     def reset(self, *, latency: float = 0.0, throttled: float = 0.0, cut: float = 0.0) -> None:
@@ -110,7 +111,21 @@ class Cloud(ThreadingHTTPServer):
         self.down = Link()
         self.served = Counter[Request]()
         """The requests that have reached the server."""
+        self.most_at_once = 0
+        """The most requests that have waited for the latency together."""
         self._busy_until = 0.0
+
+    def misbehave(self) -> None:
+        """Show every habit that a backup has to put up with, and a latency that a test can afford."""
+        self.reset(latency=0.02, throttled=0.05, cut=0.01)
+        self.lock = "aws"
+        self.lists_foreign_objects = True
+
+    def delay(self) -> None:
+        self._delayed.add(threading.get_ident())
+        self.most_at_once = max(self.most_at_once, len(self._delayed))
+        time.sleep(self.latency)
+        self._delayed.remove(threading.get_ident())
 
     def slow_down(self, seconds: float) -> None:
         """Answer every request with 503 for this long."""
@@ -152,7 +167,7 @@ class _Handler(BaseHTTPRequestHandler):
         url = urlsplit(self.path)
         kind = "LIST" if "list-type" in url.query else self.command
         request = Request(kind, unquote(url.path), unquote(url.query))
-        time.sleep(cloud.latency)
+        cloud.delay()
         if error := cloud.rejection(request, [name.lower() for name in self.headers]):
             self._send(error.status, [], error.body)
             return

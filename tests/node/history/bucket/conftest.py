@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.node.history.bucket.cloud import Cloud
 from tests.node.history.bucket.seaweed import Seaweed, seaweed
 
 S3 = [pytest.mark.tools]
@@ -19,8 +20,14 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seaweed]:
 
 
 @pytest.fixture
-def s3(server: Seaweed, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The URL of an empty prefix in SeaweedFS, whose credentials are in the environment."""
+def cloud(server: Seaweed) -> Cloud:
+    server.cloud.misbehave()
+    return server.cloud
+
+
+@pytest.fixture
+def s3(server: Seaweed, cloud: Cloud, monkeypatch: pytest.MonkeyPatch) -> str:
+    """The URL of an empty prefix behind ``cloud``, whose credentials are in the environment."""
     for name, value in server.environment.items():
         monkeypatch.setenv(name, value)
     return f"{server.url}/{secrets.token_hex(4)}"

@@ -23,10 +23,13 @@ CLUSTER = "c" * 32
 
 
 @pytest.mark.parametrize("size", [0, 1, BLOCK - 1, BLOCK, BLOCK + 1, 17 * BLOCK])
-def test_object_is_read_back_unchanged(url: str, size: int) -> None:
+def test_object_is_read_back_unchanged(url: str, size: int, request: pytest.FixtureRequest) -> None:
+    if url.startswith("s3:"):  # The caller has to repeat a multipart upload that is cut.
+        request.getfixturevalue("cloud").cut = 0
     objects, data = Objects(url, CLUSTER, SECRET), os.urandom(size)
+    assert objects.probe() == ""
     objects.put("db/x/one", (data[at : at + 700_001] for at in range(0, size, 700_001)))
-    (stored,) = objects.list("db")
+    (stored,) = objects.list("")
     assert (stored.stem, objects.read(stored)) == ("one", data)
 
 
@@ -112,6 +115,7 @@ def test_a_bucket_needs_a_secret() -> None:
 def test_s3_server_that_hangs_or_rejects_the_key_gives_a_clear_error(
     s3: str, server: Seaweed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    server.cloud.reset()
     server.process.send_signal(signal.SIGSTOP)
     try:
         with pytest.raises(Unavailable, match=f"the bucket {s3} fails"):
@@ -119,7 +123,7 @@ def test_s3_server_that_hangs_or_rejects_the_key_gives_a_clear_error(
     finally:
         server.process.send_signal(signal.SIGCONT)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-    with pytest.raises(Unavailable, match=r"403|SignatureDoesNotMatch"):
+    with pytest.raises(Unavailable, match=r"SignatureDoesNotMatch: .*; correct AWS_ACCESS_KEY_ID"):
         Objects(s3, CLUSTER, SECRET).put("x", [b""])
 
 
@@ -128,7 +132,7 @@ def test_missing_credentials_are_named_in_the_error(monkeypatch: pytest.MonkeyPa
         monkeypatch.delenv(name)
     for name in ("AWS_METADATA_ENDPOINT", "AWS_ENDPOINT_URL"):
         monkeypatch.setenv(name, f"http://127.0.0.1:{free_port()}")
-    with pytest.raises(Unavailable, match="AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not"):
+    with pytest.raises(Unavailable, match="set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"):
         Objects("s3://backups/torpor", CLUSTER, SECRET).put("x", [b""])
 
 

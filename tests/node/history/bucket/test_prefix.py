@@ -18,6 +18,7 @@ from protocol.wire.records import (
     Origin,
     Position,
 )
+from runtime.common.machine.directories import Directories
 from runtime.common.machine.reserve import DiskReserve
 from runtime.node.history import compaction
 from runtime.node.history.bucket import backup, rewriting
@@ -146,6 +147,19 @@ def test_erasure_keeps_writes_of_other_databases_in_the_same_journal_object(
     prefix.compact(prefix.journal(), {ONE}, only=[ONE])
     assert (stored(prefix, tmp_path), stored(prefix, tmp_path, TWO)) == ([], [2, 3, 4, 5])
     assert [entry.ranges for _, entry in prefix.batches(prefix.journal())] == [[writes(5, 6, TWO)]]
+
+
+def test_journal_is_not_read_again_for_each_database(prefix: Prefix, tmp_path: Path) -> None:
+    for index in range(1, 21):
+        prefix.append("a", Entry([writes(index, index + 1)]))
+    prefix.append("a", Entry([writes(1, 3, TWO)]))
+    for number in range(5):
+        assert prefix.compact(prefix.journal(), only=[f"aa-{number}-asleep"]) == []
+    assert prefix.objects.requests["get"] == 21
+    prefix.append("a", Entry([writes(3, 4, TWO)]))
+    prefix.compact(prefix.journal(), only=[TWO])
+    assert prefix.objects.requests["get"] == 23
+    assert (stored(prefix, tmp_path, TWO), len(prefix.journal())) == ([2, 3, 4], 20)
 
 
 def test_journal_is_compacted_without_hiding_a_gap_or_mixing_generations(
@@ -386,6 +400,30 @@ def test_damaged_segment_stops_a_restore_and_the_failed_attempt_is_not_listed_as
     restore(prefix, tmp_path, partial=True)
     assert survey(Prefix(Objects(directory, "d" * 32, SECRET)), tmp_path) == ({"a": "2.4"}, [])
     assert backup.successors(prefix.objects) == ["d" * 32]
+
+
+@pytest.mark.parametrize("has_bucket", [True, False])
+def test_repeated_restore_keeps_nothing_of_an_attempt_with_other_options(
+    prefix: Prefix, directory: str, tmp_path: Path, has_bucket: bool
+) -> None:
+    """The first attempt ends before its catalog. Its second database is dropped afterwards, and its
+    first loses a segment, so that the next attempt has another head."""
+    prefix.update(Catalog({ONE: database("a"), TWO: database("b", key=TWO)}))
+    put(prefix, tmp_path, link(), writes(1, 4), writes(4, 6), writes(6, 8), link(TWO))
+    new = Prefix(Objects(directory, "d" * 32, SECRET))
+    successor = rebuild.Successor("peer", 3, new if has_bucket else None)
+    request = rebuild.Request(prefix, partial=True)
+    rebuild.prepare(tmp_path, request, lambda _profile: successor)
+    new.objects.delete([listed.name for listed in new.objects.list("catalog")])
+    prefix.update(Catalog(dropped={TWO: 1.0}))
+    prefix.delete(prefix.listing(ONE), [span(4, 6)])
+    (record,) = rebuild.prepare(tmp_path, request, lambda _profile: successor).founding.records
+    assert record.generation.origin == Origin(ONE, Position(1, 4))
+    if has_bucket:
+        ((_, kept),) = new.histories()
+    else:
+        kept = History(Directories(tmp_path).histories / ONE).segments()
+    assert sorted(str(segment.position) for segment in kept) == ["1.1", "1.4", "2.4"]
 
 
 def test_restore_never_writes_into_an_existing_backup(prefix: Prefix, tmp_path: Path) -> None:

@@ -47,6 +47,7 @@ from tests.node.history.bucket.backups import (
     sleep,
     until_backed_up,
 )
+from tests.node.history.bucket.cloud import DENIED, Cloud
 from tests.node.history.bucket.conftest import S3
 from tests.node.history.bucket.seaweed import Seaweed
 from tests.ports import free_port
@@ -477,11 +478,10 @@ def contents(prefix: Prefix) -> bytes:
     return b"".join([*plain, *(stored.name.encode() for stored in found[2])])
 
 
+@pytest.mark.tools
 @pytest.mark.long
-async def test_secret_is_rotated_once_every_node_has_the_new_key(
-    tmp_path: Path, directory: str
-) -> None:
-    history = settings(tmp_path, directory)
+async def test_secret_is_rotated_once_every_node_has_the_new_key(tmp_path: Path, s3: str) -> None:
+    history = settings(tmp_path, s3)
     file, new = trio.Path(history["secret_file"]), f"{'ab' * 32}\n"
     async with cluster(tmp_path, history=history) as nodes:
 
@@ -498,19 +498,19 @@ async def test_secret_is_rotated_once_every_node_has_the_new_key(
         await fill(nodes[0], "users", 1)
         await node_rpc(nodes[0], "app set", app=APP, databases=9)
         await sleep(nodes, "users")
-        await until_backed_up(tmp_path, directory, users=[1])
-        old = opened(tmp_path, directory).objects
+        await until_backed_up(tmp_path, s3, users=[1])
+        old = opened(tmp_path, s3).objects
 
         await file.write_text(new + await file.read_text())
         await restart_until("has started with another first key", nodes[0])
         await fill(nodes[0], "users", 2)
-        await until_backed_up(tmp_path, directory, users=[1, 2])
+        await until_backed_up(tmp_path, s3, users=[1, 2])
         assert {stored.key_id for stored in old.list("")} == {old.secret.id.hex()}
 
         await restart_until("No object of the backup needs an older key", *nodes[1:])
         await file.write_text(new)
-        await until_backed_up(tmp_path, directory, users=[1, 2])
-        objects = opened(tmp_path, directory).objects
+        await until_backed_up(tmp_path, s3, users=[1, 2])
+        objects = opened(tmp_path, s3).objects
         assert objects.list("audit")
         for stored in objects.list(""):
             objects.read(stored)
@@ -632,11 +632,12 @@ async def test_H7_H8_bucket_keeps_only_the_retention_window_and_an_evicted_datab
         await until_backed_up(tmp_path, directory, users=[1, 2, 3])
 
 
+@pytest.mark.tools
 @pytest.mark.long
 async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss_of_its_cluster(
-    tmp_path: Path, directory: str
+    tmp_path: Path, s3: str
 ) -> None:
-    history = settings(tmp_path, directory, evict_after="2s")
+    history = settings(tmp_path, s3, evict_after="2s")
     (old := tmp_path / "old").mkdir()
     async with cluster(old, history=history) as nodes:
         first, last = nodes[0], nodes[2]
@@ -673,14 +674,14 @@ async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss
         await fill(first, "users", 3)
         await sleep(nodes, "users")
         await until_evicted("users")
-        await until_backed_up(tmp_path, directory, users=[1, 3], fork=[1, 2], dropped=[7])
+        await until_backed_up(tmp_path, s3, users=[1, 3], fork=[1, 2], dropped=[7])
         assert not await problems(first, "bucket-behind")
         await die(*nodes)
 
-    before = Path(directory, opened(tmp_path, directory).objects.cluster)
+    before = opened(tmp_path, s3).objects
     (place := tmp_path / "new" / "node0").mkdir(parents=True)
     write_settings(tmp_path / "node.yaml", sections(place, {}))
-    init = f"torpor init --config node.yaml --from {directory} --secret-file history.secret"
+    init = f"torpor init --config node.yaml --from {s3} --secret-file history.secret"
     await shell(init, tmp_path, place / "data")
     async with cluster(tmp_path / "new", founded=True, history=history) as nodes:
         first = nodes[0]
@@ -688,46 +689,53 @@ async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss
         await until_evicted("users")
         own = (await about(first))["url"]
         await until_backed_up(tmp_path, own, users=[1, 3], fork=[1, 2], dropped=[7])
-        shutil.rmtree(before)  # as the guide allows
+        before.delete([stored.name for stored in before.list("")])  # as the guide allows
         for name, rows in (("users", [1, 3]), ("fork", [1, 2]), ("dropped", [7])):
             await until_evicted(name)
             assert await numbers(first, name) == rows
 
 
+@pytest.mark.tools
 @pytest.mark.long
 async def test_recovery_takes_from_the_bucket_the_writes_that_the_surviving_replica_missed(
-    tmp_path: Path, directory: str
+    tmp_path: Path, s3: str, cloud: Cloud
 ) -> None:
-    async with cluster(tmp_path, history=settings(tmp_path, directory)) as nodes:
+    async with cluster(tmp_path, history=settings(tmp_path, s3)) as nodes:
         behind, *lost = nodes
         await fill(lost[0], "users", 1)
         await until_rows(behind, [1])
         await die(behind)
         await until_leader(lost)
         await fill(lost[0], "users", 2)
-        await until_backed_up(tmp_path, directory, users=[1, 2])
+        await until_backed_up(tmp_path, s3, users=[1, 2])
         await die(*lost)
         for node, rows in zip(nodes, ([1], [1, 2], [1, 2]), strict=True):
             code, said = await torpor(node, "extract", str(node.data), str(node.directory / "out"))
             assert (code, "may lack the last writes" in said) == (0, True), said
             assert rows_of(node.directory / "out" / APP / "users.sqlite") == rows
+        behind.configure(node={"join_listen": f"127.0.0.1:{free_port()}"})
         await behind.start()
+        command = (await node_rpc(behind, "join token", lifetime=600))["command"].split()[1:]
+        code, said = await torpor(Node.of(tmp_path / "new", {}), *command, "--no-start")
+        assert (code != 0, "first run `torpor node retire PEER`" in said) == (True, True), said
         for node in lost:
             await node_rpc(behind, "retire", peer=node.peer)
-        away = await trio.Path(directory).rename(tmp_path / "away")
+        cloud.rule = lambda _request: DENIED
         code, said = await torpor(behind, "recover", "--all", "--yes")
         assert (code, "may have newer writes" in said) == (1, True), said
-        await away.rename(directory)
-        (result,) = await node_rpc(behind, "recover", all=True)
-        assert result["recovered"], result
+        cloud.misbehave()
+        cloud.slow_down(6)  # That is longer than a node repeats a request.
+        code, said = await torpor(behind, "recover", "--all", "--yes")
+        assert (code, "Retrying" in said, "users is recovered" in said) == (0, True, True), said
         assert await numbers(behind, "users") == [1, 2]
 
 
+@pytest.mark.tools
 @pytest.mark.long
 async def test_recovery_learns_from_the_bucket_of_creations_and_drops_that_the_survivor_missed(
-    tmp_path: Path, directory: str
+    tmp_path: Path, s3: str
 ) -> None:
-    history = settings(tmp_path, directory)
+    history = settings(tmp_path, s3)
     async with cluster(tmp_path, history=history) as nodes, AsyncExitStack() as stack:
         behind, *lost = nodes
         await fill(lost[0], "users", 1)
@@ -737,7 +745,7 @@ async def test_recovery_learns_from_the_bucket_of_creations_and_drops_that_the_s
         await fill(lost[0], "late", 2)
         await fill(lost[0], "taken", 3)
         await node_rpc(lost[0], "drop", app=APP, name="users")
-        await until_backed_up(tmp_path, directory, late=[2], taken=[3])
+        await until_backed_up(tmp_path, s3, late=[2], taken=[3])
         await die(*lost)
         await behind.start()
         for node in lost:
@@ -750,7 +758,7 @@ async def test_recovery_learns_from_the_bucket_of_creations_and_drops_that_the_s
             await behind.until(is_live(new))
             await new.until(merged)
         await fill(behind, "other", 4)  # the survivor's catalog hides nothing from init --from
-        await until_backed_up(tmp_path, directory, late=[2], taken=[3], other=[4])
+        await until_backed_up(tmp_path, s3, late=[2], taken=[3], other=[4])
         await fill(behind, "taken", 5)
 
         _, said = await torpor(behind, "recover", "--all", "--dry-run")
@@ -770,5 +778,5 @@ async def test_recovery_learns_from_the_bucket_of_creations_and_drops_that_the_s
             code, said = await torpor(behind, *command.split())
             assert code == 0, said
         await fill(behind, "late", 6)
-        await until_backed_up(tmp_path, directory, late=[2, 6], taken=[3], newer=[5])
+        await until_backed_up(tmp_path, s3, late=[2, 6], taken=[3], newer=[5])
         assert await node_rpc(behind, "recover", all=True) == []
