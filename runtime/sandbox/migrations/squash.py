@@ -8,6 +8,7 @@ replaced migrations twice, at different times and with different random numbers.
 
 from __future__ import annotations
 
+import hashlib
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -87,7 +88,8 @@ class _Sample(MigratingConnection):
         with suppress(apsw.SQLError):  # A full-text index without content cannot always be read.
             for row in self._db.execute(f"SELECT {', '.join(terms)} FROM {quoted(table)}"):
                 count += 1
-                total += hash(row)
+                # Python's own hash of a tuple is too linear: swapped values often keep the sum.
+                total += int.from_bytes(hashlib.sha256(repr(row).encode()).digest())
         return count, total
 
 
