@@ -59,6 +59,7 @@ def test_ctrl_c_stops_all_processes_of_the_harness_and_removes_its_files(tmp_pat
     ],
 )
 @pytest.mark.slow
+@pytest.mark.long
 def test_invalid_arguments_give_a_one_line_error(arguments: list[str], message: str) -> None:
     run = harness(*arguments)
     assert run.returncode == 2

@@ -32,5 +32,6 @@ def samples(draw: st.DrawFn, seeds: list[bytes]) -> bytes:
 
 @pytest.mark.parametrize("name", PARSERS)
 @given(data=st.data())
+@pytest.mark.long
 def test_any_input_costs_no_more_than_the_bound(name: str, data: st.DataObject) -> None:
     cost.check(PARSERS[name], data.draw(samples(PARSERS[name].seeds)), 16 << 10)

@@ -11,7 +11,7 @@ from sim.scenario.play import play
 from sim.world.trace import NoTrace
 
 STORED = list(loader.stored().values())
-LONG = ("storm", "storm_of_thousands")
+LONG = ("storm", "storm_of_thousands", "overload", "new_node_fills_quickly")
 
 
 @pytest.mark.slow

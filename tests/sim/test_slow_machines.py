@@ -58,6 +58,7 @@ class Run:
 run = cache(Run)
 
 
+@pytest.mark.long
 def test_every_query_succeeds_at_capacity() -> None:
     assert not run(at_capacity()).outcome.failure
 

@@ -134,6 +134,7 @@ def test_push_reads_a_hibernating_database_once_and_the_status_follows_its_chang
     run(scene)
 
 
+@pytest.mark.long
 def test_eager_push_and_its_undo_reach_the_databases_of_all_pages(run: Run) -> None:
     async def scene(life: Life) -> None:
         await push(life, FILES, force=True, eager=True)
@@ -148,6 +149,7 @@ def test_eager_push_and_its_undo_reach_the_databases_of_all_pages(run: Run) -> N
     run(scene)
 
 
+@pytest.mark.long
 def test_status_that_runs_out_of_time_says_so_and_the_next_one_continues(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,8 +44,16 @@ def deploy(absence: Absence, then: Sequel, node: int = 0) -> Scene:
 
 CASES = [*itertools.product(get_args(Absence), get_args(Sequel))]
 
+IN_CI = {
+    *((absence, "write") for absence in get_args(Absence)),
+    *(("none", then) for then in get_args(Sequel)),
+}
 
-@pytest.mark.parametrize(("absence", "then"), CASES)
+
+@pytest.mark.parametrize(
+    ("absence", "then"),
+    [pytest.param(*case, marks=() if case in IN_CI else pytest.mark.long) for case in CASES],
+)
 def test_P83_each_value_is_converted_once_and_no_schema_goes_back(absence, then):
     number = CASES.index((absence, then))
     play(deploy(absence, then, number), seed=number, client_lease_s=0.5 * (number % 2))

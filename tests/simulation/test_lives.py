@@ -30,7 +30,9 @@ def test_stored_life_holds(path: Path) -> None:
     play(path)
 
 
-@pytest.mark.parametrize("name", ["every_step", "killed_replica_loses_old_writes"])
+@pytest.mark.parametrize(
+    "name", [pytest.param("every_step", marks=pytest.mark.long), "killed_replica_loses_old_writes"]
+)
 def test_stored_life_holds_with_the_rare_checkpoints_of_a_large_database(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,6 +56,7 @@ def test_deposed_leader_serves_a_stale_read_if_its_lease_never_ends(
 
 
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.long
 def test_generated_lives_hold(seed: int) -> None:
     search(seed, 9, results := Results(), failures=Path("failures"), shrink=False)
     assert results.years >= 25
@@ -63,6 +66,7 @@ def test_generated_short_lives_hold() -> None:
     search(3, 9, Results(), failures=Path("failures"), shrink=False, short=True)
 
 
+@pytest.mark.long
 def test_life_is_the_same_in_processes_with_other_hash_seeds() -> None:
     path = STORIES / "every_step.jsonl"
     command = [sys.executable, "-m", "tests.simulation", "replay", "--quiet", str(path)]

@@ -64,6 +64,7 @@ def test_unknown_and_long_files_start_first_and_those_of_the_shared_cluster_last
     assert re.findall(r"test_(\w)_", listed) == ["e", "d", "c", "b", "a"]
 
 
+@pytest.mark.long
 def test_parallel_run_records_each_test_once_and_names_the_file_that_ran_alone(tests: Path) -> None:
     with (tests / "durations.py").open("a") as module:
         module.write("ALONE_S = 0.0\n")

@@ -59,6 +59,7 @@ def test_client_that_does_not_read_its_response_is_closed_to_make_room(size: int
 
 
 @pytest.mark.timeout(60)
+@pytest.mark.long
 def test_closing_connection_ends_even_if_the_client_never_reads_its_last_bytes() -> None:
     with serve(app, client_timeout=1) as served, never_reading(served, 50_000):
         while served.listener.connections:

@@ -94,6 +94,7 @@ async def test_renewed_certificate_is_used_for_new_connections_and_open_ones_con
         await shows(world, second)
 
 
+@pytest.mark.long
 async def test_broken_certificate_renewal_is_reported_and_the_old_one_serves_until_it_is_fixed(
     tmp_path: Path,
 ) -> None:

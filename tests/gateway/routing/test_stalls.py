@@ -187,6 +187,7 @@ async def test_a_long_statement_is_not_a_stall(tmp_path: Path) -> None:
         assert two.node_requests() == node_requests
 
 
+@pytest.mark.long
 async def test_write_keeps_waiting_for_a_stalled_rqlited_if_there_is_no_other_member(
     tmp_path: Path,
 ) -> None:
@@ -204,6 +205,7 @@ async def test_write_keeps_waiting_for_a_stalled_rqlited_if_there_is_no_other_me
         assert await values(client) == ["own", "patient"]
 
 
+@pytest.mark.long
 async def test_forwarded_query_moves_to_the_next_member_when_rqlited_stalls(tmp_path: Path) -> None:
     async with members(tmp_path) as two:
         outside = certificate(tmp_path, "outside")

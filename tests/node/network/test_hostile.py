@@ -50,6 +50,7 @@ async def connect_new_peer(directory: Path, a: Station, *, known: bool) -> None:
         await c.stop()
 
 
+@pytest.mark.long
 async def test_peer_without_the_secret_fails_the_handshake(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("outsider", a, b, bytes(32)) as says:
         assert (await says()).startswith("refused")
@@ -163,6 +164,7 @@ async def test_forged_and_tampered_broadcasts_are_dropped(tmp_path: Path) -> Non
         await served(a, b, "x")
 
 
+@pytest.mark.long
 async def test_peer_that_does_not_read_loses_only_its_own_messages(tmp_path: Path) -> None:
     async with a_pair(tmp_path) as (a, b), hostile("deaf", a, b) as says:
         deaf = (await says()).split()[1]

@@ -115,6 +115,7 @@ async def checked_pair(directory: Path) -> AsyncGenerator[tuple[Station, Station
 
 
 @pytest.mark.parametrize("count", [1, 200])
+@pytest.mark.long
 async def test_one_sided_reconnections_leave_nothing_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:

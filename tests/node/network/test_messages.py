@@ -83,6 +83,7 @@ async def test_only_heartbeats_are_gossiped_when_all_peers_are_connected(
     ],
 )
 @pytest.mark.slow
+@pytest.mark.long
 async def test_broadcast_does_not_circulate_when_one_duplicate_filter_forgets_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, memory: str
 ) -> None:
