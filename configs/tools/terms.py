@@ -41,6 +41,7 @@ TERMS: Final = {
 """Rejected words, and the term to use instead."""
 
 ALLOWED: Final = (
+    "virtual_hosted_style_request",
     # Names in structlog and SQLAlchemy, and a term of queueing theory.
     r"structlog\.[\w.]+",
     r"\bprocessors=",

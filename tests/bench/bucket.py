@@ -16,7 +16,7 @@ from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from unittest.mock import patch
 
 import trio
@@ -56,18 +56,24 @@ class _Bench:
     def _url(self, name: str) -> str:
         return f"{self.server.url}/{name}"
 
+    def _objects(self, name: str) -> dict[str, int]:
+        """Return the size of each object, by its path."""
+        listing = self._store(name).list().collect()  # pyright: ignore[reportUnknownMemberType]
+        return {listed["path"]: listed["size"] for listed in listing}
+
     def _size(self, name: str) -> int:
-        return sum(listed["size"] for listed in self._store(name).list().collect())
+        return sum(self._objects(name).values())
 
     def _download(self, name: str) -> float:
         """Return the seconds in which plain parallel requests download all objects."""
         store = self._store(name)
+
+        def download(path: str) -> None:
+            store.get(path).bytes()
+
         began = time.perf_counter()
         with ThreadPoolExecutor(AT_ONCE) as pool:
-            for _ in pool.map(
-                lambda listed: store.get(listed["path"]).bytes(), store.list().collect()
-            ):
-                pass
+            list(pool.map(download, self._objects(name)))
         return time.perf_counter() - began
 
     async def _fleet(self, name: str, tenants: int, journal_objects: int) -> list[Node]:
@@ -135,7 +141,8 @@ class _Bench:
                 await node_rpc(survivor, "retire", peer=node.peer)
             for node in lost:
                 place = node.directory.with_suffix(".new")
-                joined = single_node(place, found=False, history=history, **joining(survivor))
+                options: dict[str, Any] = {"history": history, **joining(survivor)}
+                joined = single_node(place, found=False, **options)
                 new = await stack.enter_async_context(joined)
                 await survivor.until(is_live(new))
                 await new.until(merged)

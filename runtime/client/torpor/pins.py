@@ -14,6 +14,8 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from torpor.sockets import trusting_defaults
+
 TIMEOUT_S: Final = 20.0
 
 
@@ -41,8 +43,8 @@ def presented(host: str, port: int) -> str:
 
 def rejection(host: str, port: int, authority: str) -> str:
     """Connect to a server, and return why its certificate fails verification, or "" if it passes.
-    ``authority`` is the only CA to trust, in PEM, or "" for the system's CAs. Raises OSError."""
-    context = ssl.create_default_context(cadata=authority or None)
+    ``authority`` is the only CA to trust, in PEM, or "" for the default ones. Raises OSError."""
+    context = ssl.create_default_context(cadata=authority) if authority else trusting_defaults()
     try:
         with socket.create_connection((host, port), TIMEOUT_S) as plain:
             context.wrap_socket(plain, server_hostname=host).close()

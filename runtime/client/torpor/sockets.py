@@ -31,11 +31,15 @@ Such a body fits into the gateway's receive buffer even if the gateway is not re
 
 
 def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
-    """Return a TLS context with the system's certificates and the one in the file ``TORPOR_CA``, or
-    None if no address in ``peers`` uses https. Loading the certificates takes 50 ms, so it is
-    avoided if possible. Raises ValueError if that file cannot be read."""
-    if not any(peer.lower().startswith("https://") for peer in peers):
-        return None
+    """Return :func:`trusting_defaults`, or None if no address in ``peers`` uses https. Loading the
+    certificates takes 50 ms, so it is avoided if possible."""
+    uses_tls = any(peer.lower().startswith("https://") for peer in peers)
+    return trusting_defaults() if uses_tls else None
+
+
+def trusting_defaults() -> ssl.SSLContext:
+    """Return a TLS context for gateways, with the system's CAs and the one in the file
+    ``TORPOR_CA``. Raises ValueError if that file cannot be read."""
     context = ssl.create_default_context()
     if ca := os.environ.get("TORPOR_CA"):
         try:

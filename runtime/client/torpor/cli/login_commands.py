@@ -129,6 +129,8 @@ def _pinned(url: str, host: str, expected_hash: str | None) -> str:
             # Go on: the request that follows either reports the problem, or gets through a proxy.
             return saved_ca
         raise Unusable(f"{url} is not reachable, or does not speak TLS") from None
+    except ValueError as error:
+        raise Unusable(str(error)) from None
     actual_hash = f"sha256:{pins.hash_of(authority)}"
     if (
         expected_hash is not None

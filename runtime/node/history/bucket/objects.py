@@ -353,12 +353,14 @@ class Objects:
                 left = f"{len(unfinished)} unfinished uploads, such as {path}"
                 with self._request("delete"):
                     uploads.abort(path, upload_id)
+        except Busy:
+            raise
         except Unavailable as error:
-            if not re.search(r"AccessDenied|NotImplemented", str(error)):
-                raise
+            cause = str(error).rpartition(" fails: ")[2].partition(";")[0]
             return (
-                f"the bucket keeps the parts of {left}; allow s3:ListBucketMultipartUploads and "
-                "s3:AbortMultipartUpload, or add a lifecycle rule that aborts such uploads"
+                f"the bucket keeps the parts of {left} ({cause}); allow "
+                "s3:ListBucketMultipartUploads and s3:AbortMultipartUpload, or add a lifecycle "
+                "rule that aborts such uploads"
             )
         return ""
 

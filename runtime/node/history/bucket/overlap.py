@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from functools import partial
 from itertools import count, takewhile
 from queue import SimpleQueue
@@ -48,9 +48,9 @@ def overlapping[T, R](
         in_flight = sum(min(item_size, _BUFFERED_BYTES) for item_size, _ in started)
         return in_flight >= window or len(started) >= _AHEAD * at_once
 
-    def run(item: T) -> R:
+    def run(context: Context, item: T) -> R:
         try:
-            return work(item)
+            return context.run(work, item)
         finally:
             slots.release()
 
@@ -71,7 +71,7 @@ def overlapping[T, R](
         slots.acquire()
         started.append((size(item), SimpleQueue()))
         # Unlike those of a ThreadPoolExecutor, these threads do not delay the process's exit.
-        start_thread_soon(partial(copy_context().run, run, item), started[-1][1].put)
+        start_thread_soon(partial(run, copy_context(), item), started[-1][1].put)
     while started:
         yield next_result()
 

@@ -125,7 +125,10 @@ class Uploads:
         """Yield the path and the id of each upload whose path begins with ``start``."""
         query = {"uploads": "", "prefix": self._prefix + start}
         while True:
-            page = ET.fromstring(self._send("GET", "", query))  # noqa: S314 (expat limits entities)
+            try:
+                page = ET.fromstring(self._send("GET", "", query))  # noqa: S314 (expat has limits)
+            except ET.ParseError:
+                raise Unavailable(f"the bucket {self._url} does not list its uploads") from None
             for upload in page.iterfind("{*}Upload"):
                 path = upload.findtext("{*}Key", "").removeprefix(self._prefix)
                 yield path, upload.findtext("{*}UploadId", "")
@@ -152,7 +155,8 @@ class Uploads:
                 method, signed, timeout=TIMEOUT, verify=ssl.create_default_context()
             )
         except httpx.HTTPError as error:
-            raise Busy(f"the bucket {self._url} fails: {error!r}") from None
+            kind = Unavailable if isinstance(error, httpx.ConnectError) else Busy
+            raise kind(f"the bucket {self._url} fails: {error!r}") from None
         if not response.is_success and "NoSuchUpload" not in response.text:
             raise failure(self._url, f"status code: {response.status_code}: {response.text}")
         return response.content
