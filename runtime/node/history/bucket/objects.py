@@ -284,9 +284,9 @@ class Objects:
         """Return all objects below ``folder``, sorted by name."""
         return sorted(self.stream(folder))
 
-    def stream(self, folder: str) -> Iterator[Stored]:
+    def stream(self, folder: str, *, foreign: bool = False) -> Iterator[Stored]:
         """Yield all objects below ``folder`` in the bucket's own order, with only one page of the
-        listing in memory."""
+        listing in memory. Those of other programs are left out, unless ``foreign`` is set."""
         last: str | None = None
 
         def rest() -> Iterator[Stored]:
@@ -298,7 +298,8 @@ class Objects:
                     self.requests["list"] += 1
                 for metadata in page:
                     last = metadata["path"]
-                    if _NAME.fullmatch(name := last.partition("/")[2]):
+                    name = last.partition("/")[2]
+                    if _NAME.fullmatch(name) or (foreign and name.startswith(f"{folder}/")):
                         yield Stored(name, metadata["size"], metadata["last_modified"].timestamp())
             # If the bucket is a directory, another node may have renamed a file into place without
             # having synced the folder yet. Sync it, because the caller may delete older copies on
@@ -326,19 +327,21 @@ class Objects:
 
         self.run_all(delete, names)
 
-    def delete_drafts(self, folders: Collection[str]) -> str:
-        """Durably delete what unfinished uploads have left in these folders. If S3 does not allow
-        that, return a sentence that says what may be left, and otherwise an empty string."""
+    def delete_drafts(self, folders: Collection[str], stem: str = "") -> str:
+        """Durably delete the unfinished uploads in these folders whose names begin with ``stem``.
+        One that is still running fails. If S3 does not allow that, return a sentence that says what
+        may be left, and otherwise an empty string."""
         if self._directory is None:
-            return self._abort_uploads(folders) if folders and self._given_store is None else ""
+            is_real = self._given_store is None
+            return self._abort_uploads(folders, stem) if folders and is_real else ""
         for folder in folders:
-            for draft in lookup.matching(self._directory / self._path(folder), f"*{_DRAFT}"):
+            for draft in lookup.matching(self._directory / self._path(folder), f"{stem}*{_DRAFT}"):
                 with self._request("delete"):
                     draft.unlink(missing_ok=True)
                     self._sync(folder)
         return ""
 
-    def _abort_uploads(self, folders: Collection[str]) -> str:
+    def _abort_uploads(self, folders: Collection[str], stem: str) -> str:
         paths = {self._path(folder) for folder in folders}
         left = "any unfinished upload, which could not be listed"
         try:
@@ -347,7 +350,7 @@ class Objects:
                 unfinished = [
                     (path, upload_id)
                     for path, upload_id in uploads.below(os.path.commonprefix([*paths]))  # noqa: RUF071
-                    if path.rpartition("/")[0] in paths
+                    if path.rpartition("/")[0] in paths and path.rpartition("/")[2].startswith(stem)
                 ]
             for path, upload_id in unfinished:
                 left = f"{len(unfinished)} unfinished uploads, such as {path}"

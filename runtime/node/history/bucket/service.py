@@ -209,7 +209,7 @@ class Bucket(Service):
         """For each incarnation that this node has begun to erase from the bucket, whether it has
         finished."""
         self._left: dict[str, str] = {}
-        """For each erased incarnation, what the bucket keeps of its unfinished uploads, if any."""
+        """For each erased incarnation, what the bucket keeps of its unfinished uploads."""
         self._recovering: set[str] = set()
         """The incarnations whose writes in the journal wait to be moved into segments."""
         self._skipped_tests: dict[str, str] = {}
@@ -853,7 +853,8 @@ class Bucket(Service):
         def erase() -> None:
             self._prefix.update(drop)
             self._prefix.compact(self._prefix.journal(), self._erased, only=[incarnation])
-            self._left[incarnation] = self._prefix.erase([incarnation])
+            if left := self._prefix.erase([incarnation]):
+                self._left[incarnation] = left
             for name, because in [*self._prefix.unreadable.items()]:
                 if not name.startswith("db/"):
                     raise BucketError(
@@ -885,7 +886,6 @@ class Bucket(Service):
         await self._opened()
         scratch = self._directory / rewriting.SCRATCH
         forks = await thread(self._prefix.forks, source)
-        await thread(self.objects.delete_drafts, [f"db/{fork}" for fork in forks])
         for fork in forks:
             record = self._state.records.get(fork)
             start = record and record.generation.start
@@ -895,6 +895,11 @@ class Bucket(Service):
                     await thread(
                         rewriting.detach, self._prefix, fork, start, scratch, self._reserve
                     )
+        # Abort these last. A node whose upload fails by that then finds nothing left to detach.
+        if left := await thread(
+            self.objects.delete_drafts, [f"db/{fork}" for fork in forks], f"{source}."
+        ):
+            self._left[source] = left
 
     async def _sweep(self) -> None:
         """Until cancelled, periodically apply the retention to the bucket, and start the uploads

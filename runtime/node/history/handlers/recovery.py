@@ -7,7 +7,7 @@ only collects what the engine cannot see: which members lack their data, and wha
 from __future__ import annotations
 
 from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import trio
@@ -106,8 +106,10 @@ class Recovery(Service):
         with _needing_bucket():
             if not (arguments.all or arguments.dry_run):
                 return await self._bucket.catalog(_CATALOG_S)
-            # This one pass over the journal serves the catalog, and then each database.
-            await self._bucket.empty_journal()
+            # This one pass over the journal serves the catalog, and then each database. It only
+            # saves requests, so a bucket that rejects uploads can still be read.
+            with suppress(HistoryError):
+                await self._bucket.empty_journal()
             return await self._bucket.catalog(0)
 
     def _only_in_bucket(self, arguments: operations.Recover, catalog: Catalog) -> list[Record]:

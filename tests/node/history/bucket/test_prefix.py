@@ -149,6 +149,18 @@ def test_erasure_keeps_writes_of_other_databases_in_the_same_journal_object(
     assert [entry.ranges for _, entry in prefix.batches(prefix.journal())] == [[writes(5, 6, TWO)]]
 
 
+def test_erasure_deletes_foreign_copies_and_only_the_named_drafts_of_a_fork(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    put(prefix, tmp_path, link(), link(TWO))
+    source, fork = (Path(directory, CLUSTER, "db", history) for history in (ONE, TWO))
+    kept = {*fork.iterdir(), fork / f"{TWO}.own~0#1"}
+    for file in (source / "copy.bak", fork / f"{ONE}.inherited~0#1", *kept):
+        file.touch()
+    assert prefix.erase([ONE]) == prefix.objects.delete_drafts([f"db/{TWO}"], f"{ONE}.") == ""
+    assert {*source.iterdir(), *fork.iterdir()} == kept
+
+
 def test_journal_is_not_read_again_for_each_database(prefix: Prefix, tmp_path: Path) -> None:
     for index in range(1, 21):
         prefix.append("a", Entry([writes(index, index + 1)]))
