@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import shutil
+import sqlite3
 import ssl
 import sys
 import time
 from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -205,7 +207,7 @@ def test_cluster_ca_in_the_environment_is_trusted_for_no_bucket_and_hides_no_pub
 async def test_erasure_aborts_the_uploads_that_a_crash_has_left_or_names_them(
     s3: str, cloud: Cloud, tmp_path: Path
 ) -> None:
-    """The node is killed when it has sent all parts of two tenants' segments."""
+    """The node is killed when it has sent all parts of two tenants' first checkpoints."""
     stalled: set[str] = set()
 
     def never_complete(request: Request) -> Error | None:
@@ -218,15 +220,17 @@ async def test_erasure_aborts_the_uploads_that_a_crash_has_left_or_names_them(
         return len(stalled) == 2
 
     def unfinished() -> set[str]:
-        cloud.reset()
+        cloud.throttled = cloud.cut = 0
         uploads = client.Uploads(s3, client.client(s3, 30, patient=False, checksums=False))
         return {path.split("/")[-2] for path, _ in uploads.below("")}
 
+    with closing(sqlite3.connect(file := tmp_path / "large.sqlite")) as plain:
+        plain.execute(f"CREATE TABLE t AS SELECT randomblob(1000000) FROM json_each('{[0] * 9}')")
     cloud.rule = never_complete
     async with single_node(tmp_path, history=settings(tmp_path, s3, lag="1h")) as node:
         for name in ("first", "second"):
-            rows = f"SELECT randomblob(1000000) AS n FROM json_each('{[0] * 9}')"
-            await node.execute(name, f"CREATE TABLE t AS {rows}")
+            code, said = await torpor(node, "import", str(file), f"{APP}/{name}")
+            assert code == 0, said
             await node_rpc(node, "sleep", app=APP, name=name)
         await eventually(are_stalled)
         await node.killed()
