@@ -133,7 +133,7 @@ mutants: dev ## Put random mistakes into the engine and the runtime, and print t
 
 ##@ Real nodes under faults and load (most need root)
 
-long: dev test-tools django-tests application-tools ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, Better Auth, Payload and Mastra, sick nodes, chaos (about 110 minutes on a slow machine)
+long: dev test-tools django-tests application-tools ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, Better Auth, Payload and Mastra, sick nodes, chaos (about three hours on a slow machine)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"

@@ -104,6 +104,7 @@ def test_torpor_up_completes_an_interrupted_founding(tmp_path: Path) -> None:
         client.database("first").execute("CREATE TABLE t (a)")
 
 
+@pytest.mark.long
 def test_torpor_up_knows_its_number_of_nodes_from_the_first_directory(tmp_path: Path) -> None:
     (tmp_path / "node3").mkdir()
     command = [*TORPOR, "up", "--dir", str(tmp_path), "--nodes", "2"]
@@ -234,6 +235,7 @@ def status(directory: Path) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
+@pytest.mark.long
 def test_only_torpor_up_unconfined_runs_on_a_machine_that_rejects_seccomp_filters(
     tmp_path: Path,
 ) -> None:
@@ -256,6 +258,7 @@ def test_only_torpor_up_unconfined_runs_on_a_machine_that_rejects_seccomp_filter
         assert "No such option" in error(name, "--unconfined")
 
 
+@pytest.mark.long
 def test_node_on_a_kernel_without_seccomp_needs_no_flag_and_warns(tmp_path: Path) -> None:
     with serving(*WITHOUT_SECCOMP, *TORPOR, "up", "--dir", tmp_path) as facts:
         create_table(facts)
@@ -264,6 +267,7 @@ def test_node_on_a_kernel_without_seccomp_needs_no_flag_and_warns(tmp_path: Path
         assert "Other users of this machine can read" in text
 
 
+@pytest.mark.long
 def test_directory_of_an_earlier_release_keeps_its_application(tmp_path: Path) -> None:
     with up(tmp_path):
         pass
@@ -274,6 +278,7 @@ def test_directory_of_an_earlier_release_keeps_its_application(tmp_path: Path) -
         create_table(facts)
 
 
+@pytest.mark.long
 def test_project_with_packages_named_like_those_of_the_server_runs_torpor(tmp_path: Path) -> None:
     for name in ("protocol", "runtime", "sim"):
         (tmp_path / name).mkdir()

@@ -105,6 +105,7 @@ def run(address: str, sql: str, *args: Any) -> list[Any]:
         return connection.execute(sql, args).fetchall()
 
 
+@pytest.mark.long
 def test_django_pages_share_one_socket_and_wait_for_a_silent_machine_once(
     address: str, relay: Relay
 ) -> None:
@@ -126,6 +127,7 @@ def test_django_pages_share_one_socket_and_wait_for_a_silent_machine_once(
         assert len(relay.accepted) == 1
 
 
+@pytest.mark.long
 def test_all_engines_avoid_a_machine_that_an_asynchronous_one_has_found_silent(
     address: str, relay: Relay
 ) -> None:
@@ -158,6 +160,7 @@ def test_write_is_not_repeated_after_its_machine_goes_silent(address: str, relay
     assert len(relay.accepted) == 1
 
 
+@pytest.mark.long
 def test_large_read_fails_over_from_a_silent_machine(address: str, relay: Relay) -> None:
     read = (address, "SELECT length(?)", "x" * 100_000)
     assert run(*read) == [(100_000,)]
@@ -165,6 +168,7 @@ def test_large_read_fails_over_from_a_silent_machine(address: str, relay: Relay)
     assert run(*read) == [(100_000,)]
 
 
+@pytest.mark.long
 def test_slow_machine_keeps_its_queries_and_uploads(
     node: Node, relay: Relay, tmp_path: Path
 ) -> None:

@@ -97,6 +97,7 @@ def commits(commit: Callable[[], None]) -> bool:
         pytest.param(False, False, marks=pytest.mark.long),
     ],
 )
+@pytest.mark.long
 def test_connection_reports_the_truth_after_an_exception_at_any_point(
     shop: Shop, tap: Tap, lines: bool, tries_to_commit: bool
 ) -> None:
@@ -138,6 +139,7 @@ def test_connection_reports_the_truth_after_an_exception_at_any_point(
     assert {row: row in stored for row in expected} == expected
 
 
+@pytest.mark.long
 def test_native_transaction_holds_no_lock_after_an_exception_at_any_point(
     shop: Shop, tap: Tap
 ) -> None:

@@ -20,7 +20,7 @@ from tests.launcher import APP, Node, blocking_cluster
 from torpor import Client, cached_file, dbapi, page_cache, session
 from torpor.cli import rpc
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 LEASE_S = 1.5
 READ = "SELECT n FROM t"

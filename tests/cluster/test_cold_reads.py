@@ -17,7 +17,7 @@ from tests.cluster.actions import answer, read_often
 from tests.launcher import Node, cluster, event, merged
 from tests.waits import until_asleep
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 async def exported(node: Node) -> list[tuple[int]]:
@@ -28,7 +28,6 @@ async def exported(node: Node) -> list[tuple[int]]:
         return database.execute("SELECT n FROM t").fetchall()
 
 
-@pytest.mark.long
 async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_path: Path) -> None:
     database = {"replication_factor": 3, "wake_on": "write"}
     async with cluster(tmp_path, 4, hibernation_timeout="500ms", database=database) as nodes:
@@ -69,7 +68,6 @@ async def test_R39_frequent_reads_wake_their_database_a_moment_later(three: list
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_a_rolling_restart_leaves_a_hibernating_database_readable(
     tmp_path: Path,
 ) -> None:

@@ -230,6 +230,7 @@ async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]
         ),
     ],
 )
+@pytest.mark.long
 async def test_P81_database_recovers_when_only_raft_or_only_libp2p_is_cut(
     tmp_path: Path, story: Callable[[list[Node]], Awaitable[None]], size: int
 ) -> None:

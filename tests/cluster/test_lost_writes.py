@@ -28,7 +28,7 @@ from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster_on_disks, 
 from tests.syscalls import failing
 from tests.waits import until_all, until_asleep, until_rows
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 def files_of(node: Node) -> ReplicaFiles:
@@ -209,7 +209,6 @@ async def test_only_replica_whose_log_is_behind_its_history_does_not_start(tmp_p
         assert await numbers(node) == [1, 2]
 
 
-@pytest.mark.long
 async def test_replicas_whose_logs_are_behind_their_histories_elect_no_leader(
     three: list[Node], tmp_path: Path
 ) -> None:
@@ -234,7 +233,6 @@ async def test_snapshot_whose_sync_has_failed_is_replaced(tmp_path: Path) -> Non
 
 @pytest.mark.tools
 @pytest.mark.disks
-@pytest.mark.long
 async def test_snapshot_can_be_replaced_while_the_disk_is_below_its_reserve(tmp_path: Path) -> None:
     """Nothing is archived then, and the log would keep only a few of these large entries."""
     async with cluster_on_disks(tmp_path, 1, node={"disk_reserve": "256MiB"}) as (node,):

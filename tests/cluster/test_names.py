@@ -12,7 +12,7 @@ from tests.cli.command import torpor
 from tests.launcher import Node, cluster
 from tests.node.history.bucket.backups import eventually
 
-pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.disks]
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.disks, pytest.mark.long]
 
 HOSTS = "127.0.0.1 localhost\n" + "".join(f"fd00::{n + 1} db{n}.internal\n" for n in range(3))
 

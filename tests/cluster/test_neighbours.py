@@ -160,6 +160,7 @@ async def test_quiet_tenant_fails_no_request_beside_an_attack(site: Site, name: 
         await check_quiet_tenant(site, quiet)
 
 
+@pytest.mark.long
 async def test_abandoned_polls_free_their_share_and_fail_no_neighbour(site: Site) -> None:
     case = CASES["abandoned-polls"]
     async with attacks.quiet_tenant(site, case) as quiet, case.attack(site):
@@ -176,6 +177,7 @@ def memory_of_sandboxes(nodes: list[Node]) -> int:
     return total
 
 
+@pytest.mark.long
 async def test_cursors_of_one_database_share_a_budget_of_memory_and_fail_no_neighbour(
     site: Site,
 ) -> None:
@@ -186,6 +188,7 @@ async def test_cursors_of_one_database_share_a_budget_of_memory_and_fail_no_neig
         await check_quiet_tenant(site, quiet)
 
 
+@pytest.mark.long
 async def test_followers_at_one_cursor_cost_the_node_little_cpu_time_and_fail_no_neighbour(
     site: Site,
 ) -> None:
@@ -201,6 +204,7 @@ async def test_followers_at_one_cursor_cost_the_node_little_cpu_time_and_fail_no
 
 
 @pytest.mark.parametrize("lone", [pytest.param("application", marks=pytest.mark.long), "database"])
+@pytest.mark.long
 async def test_lone_long_read_gets_a_fair_share_of_cpu_time_beside_many(
     site: Site, lone: str
 ) -> None:
@@ -243,6 +247,7 @@ async def test_lone_long_read_gets_a_fair_share_of_cpu_time_beside_many(
 @pytest.mark.parametrize(
     "path", [pytest.param("direct", marks=pytest.mark.long), "forwarded", "websocket"]
 )
+@pytest.mark.long
 async def test_long_read_ends_when_its_client_disconnects(site: Site, path: str) -> None:
     name = site.loud[0]
     async with clients(site) as reader:
@@ -254,6 +259,7 @@ async def test_long_read_ends_when_its_client_disconnects(site: Site, path: str)
 @pytest.mark.parametrize(
     "path", [pytest.param("direct", marks=pytest.mark.long), "forwarded", "websocket"]
 )
+@pytest.mark.long
 async def test_long_write_whose_client_has_left_does_not_happen(site: Site, path: str) -> None:
     name = site.loud[0]
     # This write takes several seconds, and would commit well within its timeout.
@@ -266,6 +272,7 @@ async def test_long_write_whose_client_has_left_does_not_happen(site: Site, path
 
 
 @pytest.mark.parametrize("writer", ["statement", "transaction"])
+@pytest.mark.long
 async def test_cancel_through_another_node_ends_the_work_of_one_database_only(
     site: Site, writer: str
 ) -> None:
@@ -303,6 +310,7 @@ async def test_cancel_through_another_node_ends_the_work_of_one_database_only(
     await until_idle(site.nodes)
 
 
+@pytest.mark.long
 async def test_long_step_is_repeated_through_another_node_after_its_connection_breaks(
     site: Site,
 ) -> None:

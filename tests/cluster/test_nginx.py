@@ -21,7 +21,7 @@ from tests.launcher import APP, Node, blocking, blocking_cluster
 from tests.ports import free_port
 from torpor import Client
 
-pytestmark = [pytest.mark.real, pytest.mark.tools]
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.long]
 
 
 @frozen

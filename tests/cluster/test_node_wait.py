@@ -20,7 +20,7 @@ from tests.waits import (
     until_paused,
 )
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 CREATE = "CREATE TABLE t (n INT)"
 INSERT = "INSERT INTO t VALUES (1)"

@@ -28,7 +28,7 @@ from tests.node.history.places import any_room
 from tests.other_programs import PROGRAMS
 from tests.waits import until_all, until_asleep, until_leader
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 COUNT = 40
 """The rows of each database. Each has a page of its own, so a later write of one row does not make
@@ -185,7 +185,6 @@ async def test_replicas_that_another_program_has_touched_lose_nothing(tmp_path: 
     await play_all(cases, tmp_path)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("members", ["leader", "follower", "all"])
 async def test_no_program_makes_a_replica_lose_a_write(tmp_path: Path, members: str) -> None:
     states = ["awake"] if members == "follower" else ["awake", "asleep"]
@@ -209,7 +208,6 @@ threading.Thread(target=checkpoint_for_ever, daemon=True).start()
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("program", [DAEMON, PROGRAMS["open-read"]], ids=["daemon", "reader"])
 async def test_program_that_stays_through_hibernations_makes_no_replica_lose_a_write(
     tmp_path: Path, program: str

@@ -24,7 +24,7 @@ from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event
 from tests.node.history.bucket.backups import eventually
 from tests.waits import log_end, until_asleep, until_paused, until_rows
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 CREATE = "CREATE TABLE t AS SELECT 0 AS n"
 
@@ -81,7 +81,6 @@ async def test_P80_paused_database_answers_reads_without_a_resume(three: list[No
 
 
 @pytest.mark.slow
-@pytest.mark.long
 async def test_P80_reads_of_many_databases_share_a_lease(three: list[Node]) -> None:
     """Each node renews one lease with at most two others, however many databases it leads. So the
     limit is 6 requests in each renewal period, on a machine of any speed. A lease for each database
@@ -154,7 +153,6 @@ async def test_paused_database_outlives_its_leaders_node_which_leaves_no_process
         await until_rows(leader, range(n + 1))
 
 
-@pytest.mark.long
 async def test_paused_database_is_paused_again_after_a_member_was_killed(three: list[Node]) -> None:
     """The kernel may kill any process when memory is short."""
     leader, followers = await paused_with_one_row(three)
@@ -166,7 +164,6 @@ async def test_paused_database_is_paused_again_after_a_member_was_killed(three: 
         assert await read(node) == [0]
 
 
-@pytest.mark.long
 async def test_restore_and_drop_end_a_pause(three: list[Node]) -> None:
     leader, followers = await paused_with_one_row(three)
     which = {"app": leader.app, "database": "users"}

@@ -120,6 +120,7 @@ async def test_power_cut_of_all_nodes_after_a_hibernation_loses_no_write(
 @pytest.mark.parametrize(
     "size", [3, pytest.param(1, marks=pytest.mark.long)], ids=["three-replicas", "only-replica"]
 )
+@pytest.mark.long
 async def test_drop_can_be_undone_after_a_power_cut_of_all_nodes(tmp_path: Path, size: int) -> None:
     """The store forgets a dropped database's record, so the note with its members has to be durable
     by then."""

@@ -134,6 +134,7 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
             assert value.encode() in stolen
 
 
+@pytest.mark.long
 async def test_killing_the_relays_under_load_loses_no_write(three: list[Node]) -> None:
     await three[0].execute("users", "CREATE TABLE t (n)")
     written: list[int] = []
@@ -189,6 +190,7 @@ async def test_P79_databases_keep_working_when_nodes_change_their_raft_ports(
         await until_rows(nodes[2], range(4))
 
 
+@pytest.mark.long
 async def test_node_does_not_start_while_its_raft_port_is_taken(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(NodeDidNotStart):
         async with single_node(tmp_path, node={"raft_port": taken.getsockname()[1]}):

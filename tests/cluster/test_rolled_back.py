@@ -23,7 +23,7 @@ from tests.node.history.bucket.backups import ROWS, fill, settings, sleep, until
 from tests.ports import free_port
 from tests.waits import until_down, until_rows
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 
 @pytest.fixture
@@ -96,7 +96,6 @@ async def values(node: Node, database: str) -> list[int]:
     return [row["n"] for row in await node.rows(database, ROWS)]
 
 
-@pytest.mark.long
 async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restored_from_it(
     tmp_path: Path, bucket: Path
 ) -> None:
@@ -130,7 +129,6 @@ async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restore
         assert await values(first, "orders") == [4]
 
 
-@pytest.mark.long
 async def test_P71_node_from_a_snapshot_serves_while_its_bucket_is_down_and_then_stops_for_good(
     tmp_path: Path, bucket: Path
 ) -> None:
@@ -180,7 +178,6 @@ async def test_P71_peer_stops_a_node_from_a_snapshot_which_then_joins_again(tmp_
             await until_rows(node, [1, 2, 3])
 
 
-@pytest.mark.long
 async def test_P71_two_of_three_nodes_from_snapshots_are_replaced_and_no_write_is_lost(
     tmp_path: Path, bucket: Path
 ) -> None:

@@ -12,7 +12,7 @@ from tests.harness.journal import Journal
 from tests.harness.sick.cases import CASES
 from tests.harness.sick.run import started
 
-pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.disks]
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.disks, pytest.mark.long]
 
 
 async def test_requests_avoid_a_node_whose_disk_hangs_or_that_is_cut_off(tmp_path: Path) -> None:

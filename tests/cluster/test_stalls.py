@@ -22,7 +22,7 @@ from tests.launcher import POLL_INTERVAL, Node, cluster, event, single_node
 from tests.syscalls import frozen
 from tests.waits import own_rows, until_asleep, until_leader, until_rows
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 WITHIN = 15.0
 """Seconds, half the timeout of a query. It takes about two, and more on a busy machine."""
@@ -91,7 +91,6 @@ async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
     return written
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("who", ["leader", "follower"])
 async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving(
     tmp_path: Path, who: str
@@ -129,7 +128,6 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
 
 
 @pytest.mark.tools
-@pytest.mark.long
 async def test_follower_catches_up_after_a_failed_write_has_deadlocked_its_leaders_pipeline(
     tmp_path: Path,
 ) -> None:

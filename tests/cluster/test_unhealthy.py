@@ -23,7 +23,7 @@ from tests.launcher import DEBUG, POLL_INTERVAL, Line, Node, cluster, event, joi
 from tests.node.rqlited.raft_messages import TIMEOUT_NOW
 from tests.waits import inspected, members, until_asleep, until_leader, until_one, until_rows
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 GIB = 1 << 30
 
@@ -43,7 +43,6 @@ async def until_unhealthy(node: Node, expected: dict[str, str]) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
-@pytest.mark.long
 async def test_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
     tmp_path: Path,
 ) -> None:
@@ -162,7 +161,6 @@ async def test_leader_below_its_disk_reserve_hands_over_and_no_write_fails(tmp_p
                 path.unlink(missing_ok=True)
 
 
-@pytest.mark.long
 async def test_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
     tmp_path: Path,
 ) -> None:
@@ -193,7 +191,6 @@ async def test_all_machines_are_back_at_new_addresses_and_keep_their_replicas(
             assert not node.count(event("copy begun"), since=at)
 
 
-@pytest.mark.long
 async def test_P79_busy_databases_adopt_the_new_address_of_a_member(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (one, other, moved):
         written = dict.fromkeys(("a", "b", "c", "d"), 1)
@@ -227,7 +224,6 @@ def ip(arguments: str) -> None:
     subprocess.run(["ip", *arguments.split()], check=True)
 
 
-@pytest.mark.long
 @pytest.mark.private_network
 async def test_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: Path) -> None:
     """Routing rules play the part of the firewall."""
@@ -253,7 +249,6 @@ async def test_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: P
         await until_rows(closed, [1, 2])
 
 
-@pytest.mark.long
 @pytest.mark.private_network
 async def test_a_node_whose_gateway_port_is_closed_is_named_and_gives_up_its_leader(
     tmp_path: Path,

@@ -72,6 +72,7 @@ def test_copies_create_a_database_and_read_their_own_writes(tenant: Tenant) -> N
     tenant.follow(copies)
 
 
+@pytest.mark.long
 def test_copies_follow_hibernation_and_a_failover_with_few_pages(tenant: Tenant) -> None:
     tenant.database.execute(TABLE + fill(500))
     copies = tenant.copies()
@@ -90,6 +91,7 @@ def test_copies_follow_hibernation_and_a_failover_with_few_pages(tenant: Tenant)
     tenant.follow(copies)
 
 
+@pytest.mark.long
 def test_copies_follow_vacuum_growth_and_a_cut_response(tenant: Tenant) -> None:
     tenant.database.execute(TABLE + fill(3000))
     copies = tenant.copies()
@@ -111,6 +113,7 @@ def test_copies_follow_vacuum_growth_and_a_cut_response(tenant: Tenant) -> None:
     tenant.follow(copies, TOTALS)
 
 
+@pytest.mark.long
 def test_copies_follow_a_restore_to_the_same_schema_cookie(tenant: Tenant) -> None:
     database = tenant.database
     database.execute(TABLE)
@@ -182,6 +185,7 @@ def test_copies_get_a_pending_migration_and_do_not_bring_a_dropped_tenant_back(
     assert NAME not in tenant.client.list()
 
 
+@pytest.mark.long
 def test_copy_of_a_database_that_is_being_written_is_never_torn(tenant: Tenant) -> None:
     tenant.database.execute(f"{TABLE} DELETE FROM t; {fill(8000)} ALTER TABLE t ADD n DEFAULT 0")
     stop = threading.Event()
@@ -237,6 +241,7 @@ def test_deleted_values_reach_no_reader(tenant: Tenant, tmp_path: Path, imported
     assert tenant.rows("SELECT count(*) FROM t WHERE id = 'x'") == [[1]]
 
 
+@pytest.mark.long
 def test_trigger_fires_once_and_a_vector_index_does_not_matter(tenant: Tenant) -> None:
     tenant.database.execute(
         f"""{TABLE} CREATE TABLE log (id INTEGER PRIMARY KEY, x);
@@ -255,6 +260,7 @@ def test_trigger_fires_once_and_a_vector_index_does_not_matter(tenant: Tenant) -
     tenant.follow(copies, "SELECT id FROM e ORDER BY vector_distance_cos(x, vector32('[0,1]'))")
 
 
+@pytest.mark.long
 def test_copies_follow_a_table_whose_vector_index_has_bits(tenant: Tenant) -> None:
     def vector(x: int) -> str:
         return f"vector32('{[x, 1] * 128}')"
@@ -320,6 +326,7 @@ def test_embedded_replica_cannot_open_a_write_transaction(tenant: Tenant) -> Non
     assert tenant.rows(ROWS) == copy.rows(ROWS) == [["a", 1], ["b", 2], ["c", 3]]
 
 
+@pytest.mark.long
 def test_two_embedded_replicas_share_a_file(tenant: Tenant) -> None:
     database = tenant.database
     database.execute(
@@ -340,6 +347,7 @@ def test_two_embedded_replicas_share_a_file(tenant: Tenant) -> None:
     tenant.follow([second])
 
 
+@pytest.mark.long
 def test_encrypted_embedded_replica_syncs_at_its_interval(tenant: Tenant) -> None:
     tenant.database.execute(TABLE)
     copy = tenant.copy("libsql", syncInterval=0.2, encryptionKey="a local key")
@@ -348,6 +356,7 @@ def test_encrypted_embedded_replica_syncs_at_its_interval(tenant: Tenant) -> Non
     assert b"plain-text" not in copy.contents()
 
 
+@pytest.mark.long
 def test_protocol_that_counts_frames_is_rejected_with_the_alternative(tenant: Tenant) -> None:
     tenant.database.execute(TABLE)
     with pytest.raises(ClientError, match="pyturso"):
@@ -374,6 +383,7 @@ def test_push_is_rejected_from_its_first_call_and_pulls_go_on(tenant: Tenant) ->
     tenant.follow(readers)
 
 
+@pytest.mark.long
 def test_rows_of_a_push_that_began_on_an_older_node_are_rejected(tenant: Tenant) -> None:
     tenant.database.execute(TABLE)
     creation = "CREATE TABLE IF NOT EXISTS turso_sync_last_change_id (client_id TEXT PRIMARY KEY)"
@@ -387,6 +397,7 @@ def test_rows_of_a_push_that_began_on_an_older_node_are_rejected(tenant: Tenant)
     assert tenant.rows(ROWS) == [["a", 1]]
 
 
+@pytest.mark.long
 def test_schema_that_tursos_engine_cannot_open_gives_an_error(tenant: Tenant) -> None:
     tenant.database.execute(f"{TABLE} CREATE TABLE x (a, b AS (a + 1) STORED)")
     with pytest.raises(ClientError, match="generated"):

@@ -107,6 +107,7 @@ def test_tenants_stay_apart_in_threads_tasks_streams_and_caches(here: Project) -
     here.run("cd saas && python manage.py shell -c 'import django_checks; django_checks.check()'")
 
 
+@pytest.mark.long
 def test_objects_signatures_and_caches_stay_in_their_tenant(here: Project) -> None:
     shutil.copy(Path(__file__).with_name("django_binding.py"), here.directory / "saas")
     settings = here.directory / "saas/settings.py"
@@ -114,6 +115,7 @@ def test_objects_signatures_and_caches_stay_in_their_tenant(here: Project) -> No
     here.run("cd saas && python -m pytest -q django_binding.py", DJANGO_SETTINGS_MODULE="settings")
 
 
+@pytest.mark.long
 def test_tenants_are_migrated_after_a_kill_a_failure_an_undrop_and_a_restore(
     here: Project, client: Client
 ) -> None:
@@ -142,6 +144,7 @@ def test_tenants_are_migrated_after_a_kill_a_failure_an_undrop_and_a_restore(
     here.run(f"cd saas && python manage.py shell -c '{check}'")
 
 
+@pytest.mark.long
 def test_pytest_fixtures_start_a_node_or_use_the_given_cluster(
     here: Project, client: Client
 ) -> None:

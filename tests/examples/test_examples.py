@@ -137,6 +137,7 @@ def test_the_python_example_runs(here: Project) -> None:
     assert here.follow(runs) == "one 01\ntwo ff\n"
 
 
+@pytest.mark.long
 def test_the_typescript_consumer_resumes_from_its_cursor(here: Project, client: Client) -> None:
     runs, _ = of_section("Mirror your data")
     shop = client.database("watched")
@@ -155,6 +156,7 @@ def test_the_typescript_consumer_resumes_from_its_cursor(here: Project, client: 
         assert inserted == 'insert users {"id":"9223372036854775807"}\n'
 
 
+@pytest.mark.long
 def test_all_tenants_are_mirrored_into_duckdb(
     three: list[Node], here: Project, client: Client
 ) -> None:
@@ -248,6 +250,7 @@ def test_program_written_for_turso_runs_unchanged(
     here.run(f"node {program}.mjs {url_of(three[0], program, 'http')} $TORPOR_KEY")
 
 
+@pytest.mark.long
 def test_local_copies_share_a_list_although_one_is_offline(here: Project) -> None:
     (turso,) = of_section("Read offline with Turso Sync")
     (replica,) = of_section("Read from an embedded replica")
@@ -279,6 +282,7 @@ def logged(client: Client, database: str) -> set[str]:
     return {*ids}
 
 
+@pytest.mark.long
 def test_no_transaction_fails_under_contention_behind_a_round_robin_proxy(
     three: list[Node], here: Project, client: Client
 ) -> None:
@@ -416,6 +420,7 @@ def test_mcp_agent_is_read_only_by_default_and_wakes_nothing(
     assert client.list(prefix="read-") == ("read-me", "read-too")
 
 
+@pytest.mark.long
 def test_mcp_agent_creates_writes_and_drops_only_with_permission(
     three: list[Node], client: Client
 ) -> None:

@@ -19,7 +19,7 @@ from tests.harness.disks import ForeignDevice, disk
 from tests.harness.faults import DiskFault, sick_disk
 from tests.waits import until
 
-pytestmark = [pytest.mark.tools]
+pytestmark = [pytest.mark.tools, pytest.mark.long]
 
 _OWNER = """
 import subprocess, sys, time

@@ -25,7 +25,7 @@ from tests.node.command import node
 from tests.node.rqlited.rqlited_world import confinement_status
 from tests.waits import until_asleep
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 async def replaced(w: Node, before: set[int]) -> set[int]:

@@ -18,7 +18,7 @@ from tests.launcher import DEBUG, event, outcome, single_node
 from tests.node.sleeper import asleep_with_a_row, loopback_ports
 from tests.waits import inspected, until_asleep
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_path: Path) -> None:
@@ -34,7 +34,6 @@ async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_
         assert loopback_ports(w) == ports
 
 
-@pytest.mark.long
 async def test_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
     tmp_path: Path,
 ) -> None:
@@ -99,7 +98,6 @@ async def test_P54_hibernating_replica_that_was_wiped_does_not_wake_as_an_empty_
         assert w.count(outcome("ProcessExited", cause="data_missing")) >= 1
 
 
-@pytest.mark.long
 async def test_data_of_another_major_version_of_rqlite_is_reported_and_other_databases_serve(
     tmp_path: Path,
 ) -> None:
@@ -117,7 +115,6 @@ async def test_data_of_another_major_version_of_rqlite_is_reported_and_other_dat
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 7}]
 
 
-@pytest.mark.long
 async def test_R43_wake_of_a_replica_that_cannot_be_opened_fails_with_its_cause(
     tmp_path: Path,
 ) -> None:

@@ -330,6 +330,7 @@ async def test_P60_start_is_rejected_for_a_directory_in_use_a_second_founding_a_
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_P60_keys_of_another_node_are_refused(tmp_path: Path) -> None:
     (tmp_path / "one").mkdir()
     (tmp_path / "two").mkdir()
@@ -341,6 +342,7 @@ async def test_P60_keys_of_another_node_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.long
 async def test_unreadable_row_in_the_store_fails_the_start(tmp_path: Path) -> None:
     async with single_node(tmp_path) as w:
         assert await w.stop() == 0
@@ -369,6 +371,7 @@ async def test_P60_interrupted_founding_can_be_repeated(tmp_path: Path) -> None:
     ("module", "cause"),
     [("uvloop", "worker ended before it served"), ("sqlite_vec", "cannot run SQL")],
 )
+@pytest.mark.long
 def test_node_that_cannot_serve_ends_with_the_cause_and_never_says_that_it_serves(
     config: Path, tmp_path: Path, systemd: socket.socket, module: str, cause: str
 ) -> None:

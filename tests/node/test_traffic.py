@@ -14,7 +14,7 @@ import trio
 from tests.launcher import DEBUG, Line, Node, Seen, action, event, outcome, single_node
 from tests.waits import until_asleep
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 @pytest.mark.parametrize("wake", [None, pytest.param(True, marks=pytest.mark.long)])
@@ -58,7 +58,6 @@ async def _query_on_own_connection(w: Node, database: str, sql: str, wake: bool 
     return json.loads(answer.partition(b"\r\n\r\n")[2])
 
 
-@pytest.mark.long
 async def test_queries_at_each_step_of_hibernation_are_answered(tmp_path: Path) -> None:
     """At each step of falling asleep a query comes in; every one is answered, and no acknowledged
     write is lost."""

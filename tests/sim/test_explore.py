@@ -98,6 +98,7 @@ def test_distinguishable_states_are_not_merged() -> None:
     assert canonical(one.state, 7) != canonical(one.state, 8)
 
 
+@pytest.mark.long
 def test_explore_command_reports_its_result_by_exit_code(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -64,6 +64,7 @@ def test_every_query_succeeds_at_capacity() -> None:
 
 
 @pytest.mark.parametrize("scenario", [at_capacity(), OVERLOAD], ids=["capacity", "overload"])
+@pytest.mark.long
 def test_pre_votes_do_not_keep_expiring(scenario: Scenario) -> None:
     rounds = Counter(candidate for candidate, _ in run(scenario).pre_votes)
     assert max(rounds.values()) <= 3

@@ -30,9 +30,8 @@ def test_stored_life_holds(path: Path) -> None:
     play(path)
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param("every_step", marks=pytest.mark.long), "killed_replica_loses_old_writes"]
-)
+@pytest.mark.parametrize("name", ["every_step", "killed_replica_loses_old_writes"])
+@pytest.mark.long
 def test_stored_life_holds_with_the_rare_checkpoints_of_a_large_database(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -76,6 +75,7 @@ def test_life_is_the_same_in_processes_with_other_hash_seeds() -> None:
     assert len(verdicts) == 1
 
 
+@pytest.mark.long
 def test_life_is_the_same_on_another_machine_and_beside_other_work(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

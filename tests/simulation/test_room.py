@@ -184,6 +184,7 @@ def test_forks_that_are_built_at_once_do_not_count_on_the_same_room(
 
 
 @pytest.mark.parametrize(("writes", "rows", "copies"), [(4, 20, 4), (1, 5, 2.4)])
+@pytest.mark.long
 def test_build_that_outgrows_its_estimate_ends_before_the_disk_is_full(
     run: Run, disks: Disks, writes: int, rows: int, copies: float
 ) -> None:

@@ -45,6 +45,7 @@ def is_overwritten(events: tuple[str, ...]) -> bool:
 
 @pytest.mark.parametrize("before", [(), ("write",), ("write", "TRUNCATE"), ("write", "PASSIVE")])
 @pytest.mark.parametrize("reads_between", [False, True])
+@pytest.mark.long
 def test_cursor_fails_only_if_a_later_write_was_checkpointed(
     tmp_path: Path, before: tuple[str, ...], reads_between: bool
 ) -> None:

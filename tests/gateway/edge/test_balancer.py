@@ -25,7 +25,7 @@ from tests.gateway.tls_world import Authority
 from tests.launcher import WAIT_TIMEOUT
 from tests.waits import until
 
-pytestmark = [pytest.mark.real, pytest.mark.tools]
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.long]
 
 
 class Machine:

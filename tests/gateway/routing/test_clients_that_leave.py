@@ -37,7 +37,7 @@ from tests.gateway.transaction import Transaction, failure_of
 from tests.launcher import POLL_INTERVAL, Node
 from torpor import AsyncClient, dbapi
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 INSERT: Final = "INSERT INTO t VALUES (1)"
 BUILDER: Final = "runtime.sandbox.files.import_build"

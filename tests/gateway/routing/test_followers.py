@@ -18,7 +18,7 @@ from tests.gateway.gateway_world import gateway, post
 from tests.gateway.proxy import proxied
 from tests.node.network.links_world import Lost, three
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 INSERT = "INSERT INTO t VALUES (?)"
 LONG = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 6000000) SELECT count(*) FROM c"

@@ -46,7 +46,7 @@ from tests.launcher import WAIT_TIMEOUT
 from tests.node.migrations.sandbox import numbered
 from tests.ports import free_port
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 @pytest.fixture
@@ -83,7 +83,6 @@ async def test_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_i
         assert [a.json()["items"] for a in answers] == [[{"n": 3_000_000}]] * 2
 
 
-@pytest.mark.long
 async def test_node_gets_one_request_however_many_queries_wait(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, waiting_per_database=200) as world:
         world.engine.silent = True
@@ -120,7 +119,6 @@ async def test_R37_query_that_waits_for_a_gate_times_out(rqlited: Rqlited) -> No
         assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
-@pytest.mark.long
 async def test_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
     rqlited: Rqlited,
 ) -> None:
@@ -142,7 +140,6 @@ async def test_progress_of_a_start_keeps_a_query_waiting_until_its_own_timeout(
         assert trio.current_time() - began > 3.5
 
 
-@pytest.mark.long
 async def test_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) -> None:
     """The node gives up early here, as it does for a query that has joined an older request."""
     timeouts = {"wait_timeout_s": 1.0, "query_timeout_s": 2.0}
@@ -169,7 +166,6 @@ async def test_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) ->
         assert trio.current_time() - began > 1.5
 
 
-@pytest.mark.long
 async def test_the_read_of_a_client_that_hangs_up_ends_by_its_timeout(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, query_timeout_s=1.5) as world:
         async with world.client() as client, trio.open_nursery() as nursery:
@@ -242,7 +238,6 @@ async def test_killed_worker_is_reported_and_replaced(rqlited: Rqlited) -> None:
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
 
 
-@pytest.mark.long
 async def test_a_stopped_worker_is_replaced_so_that_votes_do_not_wait_for_ever(
     rqlited: Rqlited, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,6 +92,7 @@ def test_missing_quoted_column_is_an_error_and_views_keep_their_strings(
         assert second.error.startswith('no such column: "amount"')
 
 
+@pytest.mark.long
 def test_results_may_be_larger_than_a_frame_and_a_request_between_nodes(
     nodes: list[Node], client: Client
 ) -> None:
@@ -171,6 +172,7 @@ def test_renamed_column_excludes_only_its_own_database(nodes: list[Node], client
     ]
 
 
+@pytest.mark.long
 def test_bad_deployment_is_found_exported_and_restored_in_all_tenants(
     nodes: list[Node], client: Client, tmp_path: Path
 ) -> None:

@@ -26,7 +26,7 @@ from tests.node.history.bucket.backups import (
 )
 from tests.waits import inspected, until_asleep
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 DATA = 2_000_000
 BALLAST = f"""CREATE TABLE ballast AS

@@ -44,6 +44,7 @@ def compacted(files: set[Segment], window: Window, entry_bytes: int = 300) -> se
     ("minutes", "entries", "bases"),
     [(2, 4, 0), (2, 4, 1), (2, 4, 0.05), (40, 4, 0), (5, 30_000, 0.01)],
 )
+@pytest.mark.long
 def test_H9_three_weeks_of_checkpoints_leave_at_most_200_files(
     minutes: int, entries: int, bases: float
 ) -> None:

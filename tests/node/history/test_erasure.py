@@ -167,6 +167,7 @@ async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_databa
     assert not any(canary in node.log.read_text() for node in nodes)
 
 
+@pytest.mark.long
 async def test_forks_keep_only_their_own_rows_of_an_erased_source(tmp_path: Path) -> None:
     deleted = secrets.token_hex(8)
     later = secrets.token_hex(8)

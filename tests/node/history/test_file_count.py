@@ -24,7 +24,7 @@ from tests.node.history.bucket.backups import (
 from tests.waits import inspected
 from torpor import AsyncClient
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 
 async def history_of(node: Node, name: str) -> History:
@@ -54,7 +54,6 @@ async def test_H9_reads_see_the_newest_write_and_add_no_file(tmp_path: Path) -> 
         assert len(await nodes[0].rows("fork5", ROWS)) == 6
 
 
-@pytest.mark.long
 async def test_H9_history_with_a_file_for_each_write_is_merged_on_the_disk_and_in_the_bucket(
     tmp_path: Path,
 ) -> None:
@@ -96,7 +95,6 @@ async def test_H9_history_with_a_file_for_each_write_is_merged_on_the_disk_and_i
         assert [n for (n,) in past] == values[:10]
 
 
-@pytest.mark.long
 async def test_H9_wakes_with_a_write_leave_a_bounded_number_of_files(tmp_path: Path) -> None:
     """Each wake adds a segment and a checkpoint."""
     (url := tmp_path / "bucket").mkdir()

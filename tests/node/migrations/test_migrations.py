@@ -323,6 +323,7 @@ def test_rollout_migrates_a_hibernating_database_only_if_it_is_slow(fleet: Fleet
     assert fleet.database("t-slow", schema="any").query(PLAN).scalar() == "free"
 
 
+@pytest.mark.long
 def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a_set(
     fleet: Fleet, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -403,6 +404,7 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
     assert fleet.schemas() == {1: 3}
 
 
+@pytest.mark.long
 def test_cancel_pause_and_undo_each_stop_a_migration_that_runs_away(fleet: Fleet) -> None:
     """``tests/simulation/test_stops.py`` has the races. This test has a real sandbox, which SQLite
     keeps busy."""
@@ -452,6 +454,7 @@ def test_cancel_pause_and_undo_each_stop_a_migration_that_runs_away(fleet: Fleet
 
 
 @pytest.mark.parametrize("way", ["control socket", "HTTP"])
+@pytest.mark.long
 def test_rehearsal_that_runs_away_ends_on_all_nodes_when_its_client_leaves(
     fleet: Fleet, way: str
 ) -> None:
@@ -488,6 +491,7 @@ def test_rehearsal_that_runs_away_ends_on_all_nodes_when_its_client_leaves(
     assert fleet.status().target == 1
 
 
+@pytest.mark.long
 def test_P73_concurrent_pushes_have_one_winner_and_pushed_migrations_cannot_change(
     fleet: Fleet,
 ) -> None:

@@ -16,7 +16,7 @@ from tests.node.migrations.sandbox import FOLDERS
 from tests.waits import until_asleep, until_leader
 from torpor.managed import migration_files
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 ROWS = "INSERT INTO users VALUES (1, 'a@x'); INSERT INTO orders VALUES (10, 1, 5)"
 NO_EMAIL = "INSERT INTO users VALUES (7, NULL)"

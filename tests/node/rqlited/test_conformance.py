@@ -24,7 +24,7 @@ from tests.ports import free_port
 from tests.scripts.script import GROUP_SCRIPTS, SCRIPTS, Script
 from tests.sim.model_script import GroupStage, Stage
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 OTHER = NODE_ID.rpartition(".")[0] + ".2"
 SECONDS = 10.0

@@ -42,6 +42,7 @@ async def test_new_group_of_three_voters_survives_the_loss_of_one_disk(
         assert await g.rows(2) == [1, 2]
 
 
+@pytest.mark.long
 async def test_closed_connections_to_raft_ports_are_freed_without_a_collection(
     tmp_path: Path,
 ) -> None:
@@ -80,6 +81,7 @@ async def test_a_joiner_without_its_group_is_never_ready_and_its_attempts_are_bo
         assert g.runs[2].ready is None
 
 
+@pytest.mark.long
 async def test_P52_a_join_that_meets_an_unresponsive_process_ends_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -97,6 +99,7 @@ async def test_P52_a_join_that_meets_an_unresponsive_process_ends_in_time(
 
 
 @pytest.mark.parametrize("growing", ["rqlite-restore-test", "rsnapshots/test.tmp/test.data"])
+@pytest.mark.long
 async def test_join_does_not_time_out_while_its_files_grow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, growing: str
 ) -> None:
@@ -119,6 +122,7 @@ async def test_join_does_not_time_out_while_its_files_grow(
             assert (await run.until_ended()).detail.startswith("not joined within 1.5 s")
 
 
+@pytest.mark.long
 async def test_frozen_or_stopped_member_is_unreachable_although_its_relay_runs(
     tmp_path: Path,
 ) -> None:
@@ -136,6 +140,7 @@ async def test_frozen_or_stopped_member_is_unreachable_although_its_relay_runs(
         assert not await reached()
 
 
+@pytest.mark.long
 async def test_P79_member_that_does_not_accept_connections_is_unreachable(tmp_path: Path) -> None:
     async with group(tmp_path, 1) as g:
         await g.create()
@@ -159,6 +164,7 @@ async def test_P13_a_group_that_slept_wakes_with_the_same_voters_and_all_its_dat
             assert [await g.rows(member) for member in range(3)] == [list(range(n + 1))] * 3
 
 
+@pytest.mark.long
 async def test_follower_makes_a_strong_read_at_its_start_only_if_it_has_missed_a_write(
     tmp_path: Path,
 ) -> None:
@@ -303,6 +309,7 @@ async def test_members_can_be_removed_down_to_one_but_only_while_the_rest_have_a
         assert await g.rows(leader) == [1]
 
 
+@pytest.mark.long
 async def test_a_repaired_snapshot_has_the_voters_that_have_joined_since_the_one_before(
     tmp_path: Path,
 ) -> None:

@@ -25,7 +25,7 @@ from tests import other_programs
 from tests.node.rqlited.rqlited_world import INCARNATION, Run, World, without_proofs, world
 from tests.other_programs import PROGRAMS
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 with_and_without = pytest.mark.parametrize("ablated", [False, True], ids=["with", "without"])
 

@@ -12,7 +12,7 @@ from runtime.node.rqlited.tls import derive, server_name
 from tests.node.rqlited.rqlited_group import group
 from tests.node.rqlited.rqlited_world import SECRET
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 def secrets_of(files: ReplicaFiles) -> list[str]:

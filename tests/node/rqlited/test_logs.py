@@ -24,7 +24,7 @@ from runtime.node.rqlited.wal import readers
 from tests.node.rqlited.rqlited_group import group
 from tests.node.rqlited.rqlited_world import world
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 LONG = 64 << 10
 WAIT_S = 20.0

@@ -26,7 +26,7 @@ from runtime.node.rqlited.usage import LINGER_S
 from tests.node.rqlited.rqlited_group import WITHIN, Group, group
 from tests.syscalls import frozen
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 async def until(holds: Callable[[], object]) -> None:

@@ -20,7 +20,7 @@ from runtime.node.rqlited.monitors.sizes import MIN_BYTES, SizeMonitor
 from runtime.node.rqlited.wal import size
 from tests.node.rqlited.rqlited_world import INCARNATION, NAME, World, world
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 OTHER = "s1-2-abcd"
 IN_USE = "SELECT (c.page_count - f.freelist_count) * 4096 FROM pragma_page_count c, pragma_freelist_count f"

@@ -24,7 +24,7 @@ from runtime.node.workers.workers import NotRestarted
 from tests.gateway.gateway_world import Rqlited, gateway, in_flight, post, rqliteds
 from tests.gateway.tls_world import Authority
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 AUTHORITY = Authority()
 RESTARTS = 4

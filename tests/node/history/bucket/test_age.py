@@ -29,7 +29,7 @@ from tests.node.history.bucket.backups import (
 )
 from tests.waits import until, until_asleep
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 async def restart_on_day(day: int, nodes: list[Node], clocks: WallClocks) -> None:
@@ -59,7 +59,6 @@ def files_with(text: bytes, nodes: list[Node]) -> set[str]:
     return names
 
 
-@pytest.mark.long
 async def test_a_deleted_row_leaves_the_replicas_of_a_hibernating_database(
     tmp_path: Path, directory: str
 ) -> None:

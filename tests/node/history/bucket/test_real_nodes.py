@@ -278,6 +278,7 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         assert {"key revoke", "fork"} <= {entry["operation"] for entry in entries}
 
 
+@pytest.mark.long
 async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore_warns_the_old_cluster(
     tmp_path: Path, directory: str
 ) -> None:
@@ -461,6 +462,7 @@ async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_
             os.kill(leader.pid, signal.SIGCONT)
 
 
+@pytest.mark.long
 async def test_bucket_gets_the_writes_between_the_pauses_of_a_database(
     tmp_path: Path, directory: str
 ) -> None:
