@@ -138,7 +138,6 @@ long: dev test-tools django-tests application-tools ## What is too long for CI: 
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"
 	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
-	$(MAKE) test-next
 	$(MAKE) sick
 	$(MAKE) chaos
 

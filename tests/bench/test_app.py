@@ -15,6 +15,7 @@ from tests.launcher import Node
 
 @pytest.mark.real
 @pytest.mark.tools
+@pytest.mark.long
 async def test_each_client_commits_its_transactions_and_has_figures_beside_sqlite(
     three: list[Node], tmp_path: Path
 ) -> None:

@@ -235,6 +235,7 @@ async def test_R80_import_is_atomic(tmp_path: Path) -> None:
             await trio.to_thread.run_sync(story, where, tmp_path)
 
 
+@pytest.mark.long
 def test_import_of_a_folder_resumes_and_keeps_a_database_that_differs(
     three: list[Node], tmp_path: Path
 ) -> None:

@@ -17,7 +17,7 @@ import trio
 from tests.client.users import users
 from torpor import cached_file, dbapi, page_cache
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 SCHEMA = """
 CREATE TABLE t (

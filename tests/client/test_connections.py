@@ -149,6 +149,7 @@ def test_all_engines_avoid_a_machine_that_an_asynchronous_one_has_found_silent(
     assert len(relay.accepted) == before
 
 
+@pytest.mark.long
 def test_write_is_not_repeated_after_its_machine_goes_silent(address: str, relay: Relay) -> None:
     relay.dies_in_request = True
     value = "x" * STALL_BYTES

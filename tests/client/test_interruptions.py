@@ -34,6 +34,7 @@ pytestmark = [
     pytest.mark.real,
     # An exception just after a socket has left the pool leaves it to the garbage collector.
     pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning"),
+    pytest.mark.long,
 ]
 
 INSERT = "INSERT INTO t VALUES (?, ?)"
@@ -97,7 +98,6 @@ def commits(commit: Callable[[], None]) -> bool:
         pytest.param(False, False, marks=pytest.mark.long),
     ],
 )
-@pytest.mark.long
 def test_connection_reports_the_truth_after_an_exception_at_any_point(
     shop: Shop, tap: Tap, lines: bool, tries_to_commit: bool
 ) -> None:
@@ -139,7 +139,6 @@ def test_connection_reports_the_truth_after_an_exception_at_any_point(
     assert {row: row in stored for row in expected} == expected
 
 
-@pytest.mark.long
 def test_native_transaction_holds_no_lock_after_an_exception_at_any_point(
     shop: Shop, tap: Tap
 ) -> None:

@@ -23,6 +23,7 @@ from torpor import Client, Refused, calls, dbapi
 pytestmark = [
     pytest.mark.real,
     pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning"),
+    pytest.mark.long,
 ]
 
 INSERT = "INSERT INTO t VALUES (?, ?)"

@@ -89,6 +89,7 @@ async def test_a_leader_with_a_wrong_clock_changes_no_answer_and_is_named(
     assert [await numbers(other, at=str(at)) for at in moments] == [[1], [1, 2], [1, 2, 3]]
 
 
+@pytest.mark.long
 async def test_a_command_counts_durations_from_the_time_of_the_cluster(
     three: list[Node], tmp_path: Path
 ) -> None:

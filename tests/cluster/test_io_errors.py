@@ -235,6 +235,7 @@ async def test_commit_that_the_leader_fails_to_apply_is_reported_as_committed(
 
 
 @pytest.mark.parametrize("role", ["follower"])
+@pytest.mark.long
 async def test_feed_of_a_follower_omits_no_write_that_it_has_failed_to_apply(
     nodes: list[Node], role: str
 ) -> None:
@@ -251,6 +252,7 @@ async def test_feed_of_a_follower_omits_no_write_that_it_has_failed_to_apply(
 
 
 @pytest.mark.parametrize("role", [pytest.param("only", marks=pytest.mark.long), "follower"])
+@pytest.mark.long
 async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
     nodes: list[Node], role: str
 ) -> None:

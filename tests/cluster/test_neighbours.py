@@ -104,6 +104,7 @@ async def until_share_is_free(site: Site, database: str) -> None:
         await until_served(site, database)
 
 
+@pytest.mark.long
 async def test_tenant_with_a_full_share_is_named_can_commit_and_is_freed_by_a_revocation(
     site: Site,
 ) -> None:

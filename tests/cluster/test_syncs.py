@@ -53,7 +53,7 @@ EXPENDABLE = re.compile(
         # The record and the Raft log can recreate these segments.
         | [^/]+\.link | [^/]+\.idle
         # These are temporary, and do no harm if they return after their deletion.
-        | tmp | \.scratch | \.extracting-\w+ | \.survey-\w+ | torpor\.db-wal
+        | tmp | \.scratch | \.extracting-\w+ | \.journal | torpor\.db-wal
     )(\.new)?(/|$)""",
     re.VERBOSE,
 )

@@ -118,6 +118,7 @@ def run(page: Page, sql: str) -> None:
     page.keyboard.press("Control+Enter")
 
 
+@pytest.mark.long
 def test_R67_hibernating_database_is_browsed_and_queried_by_keyboard_without_waking(
     browser: Browser, site: Site
 ) -> None:
@@ -527,6 +528,7 @@ def test_grid_shows_jsonb_and_vectors_as_text_and_other_blobs_in_hex(
         expect(page.locator("dialog pre")).to_have_text(whole)
 
 
+@pytest.mark.long
 def test_programs_that_the_empty_console_shows_create_a_database(
     browser: Browser, site: Site, tmp_path: Path
 ) -> None:

@@ -152,6 +152,7 @@ def test_clients_without_a_valid_token_get_nothing(tenant: Tenant) -> None:
                 tenant.copy(kind, token=token)
 
 
+@pytest.mark.long
 def test_copies_get_a_pending_migration_and_do_not_bring_a_dropped_tenant_back(
     tenant: Tenant, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:

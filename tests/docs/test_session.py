@@ -12,7 +12,7 @@ from runtime.cli.spawned.cluster import formed
 from tests.docs.blocks import BUCKET_PAGE, EXTRACT_PAGE, FIRST_PAGE, MACHINES_PAGE, Block, blocks
 from tests.docs.machines import end, machines
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
 
 STARTS = """\
 make run     # try it: three temporary nodes

@@ -15,7 +15,7 @@ from tests.common.sql.database import Database
 from tests.common.sql.hrana import Failed, Stream, answers_of, stmt
 from tests.launcher import Node
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 GROWTH_MIB = 20
 

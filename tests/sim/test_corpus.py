@@ -11,7 +11,13 @@ from sim.scenario.play import play
 from sim.world.trace import NoTrace
 
 STORED = list(loader.stored().values())
-LONG = ("storm", "storm_of_thousands", "overload", "new_node_fills_quickly")
+LONG = (
+    "storm",
+    "storm_of_thousands",
+    "overload",
+    "new_node_fills_quickly",
+    "restart_with_a_long_queue",
+)
 
 
 @pytest.mark.slow

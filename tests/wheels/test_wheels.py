@@ -358,6 +358,7 @@ def on_hosts(root: Path, story: str) -> None:
 
 @pytest.mark.tools
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
     root: Path,
 ) -> None:

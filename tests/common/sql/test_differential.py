@@ -256,6 +256,7 @@ class Requests:
         *(pytest.param(FIRST + n, 20_000_000, 4, marks=pytest.mark.long) for n in (2, 3)),
     ],
 )
+@pytest.mark.long
 def test_definitions_and_writes_in_any_kind_of_request_give_what_sqlite_gives(
     db: Database, sqlite: Any, tmp_path: Path, seed: int, size: int, rounds: int
 ) -> None:

@@ -47,7 +47,7 @@ from tests.gateway.proxy import proxied
 from tests.launcher import single_node
 from tests.ports import free_port
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 @pytest.fixture
@@ -212,7 +212,6 @@ async def test_bytes_that_arrive_with_an_untrusted_handshake_are_not_parsed() ->
     await trio.to_thread.run_sync(asyncio.run, both())
 
 
-@pytest.mark.long
 async def test_real_node_rejects_a_gateway_that_no_heartbeat_has_named(
     tmp_path: Path,
 ) -> None:
@@ -296,7 +295,6 @@ async def test_unreachable_member_is_skipped_before_anything_is_sent(
         assert two.node_requests() == (1, 1)
 
 
-@pytest.mark.long
 async def test_query_goes_to_the_next_member_if_one_has_lost_its_replica(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -313,7 +311,6 @@ async def test_query_goes_to_the_next_member_if_one_has_lost_its_replica(
             assert len(third.engine.ways()) == 1
 
 
-@pytest.mark.long
 async def test_member_that_cannot_serve_is_tried_last_afterwards(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -457,7 +454,6 @@ async def test_a_read_whose_only_member_dies_gets_the_error_of_its_node(
         assert two.node_requests() == (2, 1)
 
 
-@pytest.mark.long
 async def test_a_read_whose_member_stalls_is_answered_by_the_next_one(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -508,7 +504,6 @@ def listening(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
-@pytest.mark.long
 async def test_R37_forwarded_query_carries_its_remaining_timeout(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -523,7 +518,6 @@ async def test_R37_forwarded_query_carries_its_remaining_timeout(
         await two.member.engine.until(lambda: two.member.engine.of(Used)[-1].in_flight == 0)
 
 
-@pytest.mark.long
 async def test_queries_that_wait_at_a_member_send_its_node_one_request(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
@@ -545,7 +539,6 @@ async def test_queries_that_wait_at_a_member_send_its_node_one_request(
         assert two.node_requests() == (1, 1)
 
 
-@pytest.mark.long
 async def test_forwarded_queries_count_towards_the_in_flight_limit(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:

@@ -19,7 +19,7 @@ from runtime.common.sql.batch import end_of, takeover
 from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 def failure(text: str) -> Response:
@@ -119,7 +119,6 @@ async def test_write_whose_outcome_cannot_be_determined_is_retried_only_with_an_
         assert await rows(client, COUNT) == [[1 + happened]]
 
 
-@pytest.mark.long
 async def test_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Path) -> None:
     async with (
         behind_proxy(tmp_path, TABLE, wait_timeout_s=2.0) as (_, client, proxy),
@@ -137,7 +136,6 @@ async def test_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Pat
         assert (answer.status_code, answer.json().get("may_have_committed")) == (503, True)
 
 
-@pytest.mark.long
 async def test_R37_a_database_that_stays_without_a_leader_is_unavailable(tmp_path: Path) -> None:
     async with behind_proxy(tmp_path, TABLE, wait_timeout_s=1.5) as (_, client, proxy):
         proxy.always = NO_LEADER

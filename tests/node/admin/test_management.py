@@ -329,6 +329,7 @@ def test_R70_audit_log_merges_all_nodes_in_order_and_contains_no_secret(three: C
             assert text[16:].encode() not in stored
 
 
+@pytest.mark.long
 def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: Path) -> None:
     three.create("python", "a", "b")
 
@@ -421,6 +422,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
 
 
 @pytest.mark.parametrize("generated", [0, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.long
 def test_R70_management_api_conforms_to_its_openapi_document(
     three: Cluster, tmp_path: Path, generated: int
 ) -> None:

@@ -54,6 +54,7 @@ def results(client: Client, match: str, sql: str = SELECT, **options: Any) -> di
     return {item.database: item.error or (item.rows and [*item.rows]) for item in found}
 
 
+@pytest.mark.long
 def test_bad_query_fails_for_each_database_by_itself(nodes: list[Node], client: Client) -> None:
     tenant(client, "bad-1", 1)
     tenant(client, "bad-2", 2)

@@ -122,6 +122,7 @@ def test_H3_contents_at_each_position_equal_those_of_plain_sqlite(
         assert restored.query("SELECT count(*) FROM keys") == [(len(expected),)]
 
 
+@pytest.mark.long
 def test_H2_hibernating_replica_drops_the_log_entries_that_history_has(db: Database) -> None:
     db.run("CREATE TABLE t (n)")
     for number in range(2 * KEPT_AT_REST):

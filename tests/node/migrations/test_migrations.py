@@ -255,6 +255,7 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     assert fleet.schemas() == {2: 3}
 
 
+@pytest.mark.long
 def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(
     fleet: Fleet, tmp_path: Path
 ) -> None:

@@ -76,6 +76,7 @@ def tenants(node: Node, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Te
 @pytest.mark.parametrize(
     ("value", "cause"), [("hex(randomblob(8))", "calls randomblob()"), ("date()", "the clock")]
 )
+@pytest.mark.long
 def test_query_across_databases_names_one_whose_pending_migration_varies(
     tenants: Tenants, value: str, cause: str
 ) -> None:
@@ -101,6 +102,7 @@ def test_query_across_databases_has_no_budget_and_may_vary_itself(tenants: Tenan
     assert not tenants.node.rqliteds(f"{APP}_{sleeper.database}")
 
 
+@pytest.mark.long
 def test_impatient_client_gets_rows_although_one_instruction_of_the_migration_is_slow(
     tenants: Tenants,
 ) -> None:

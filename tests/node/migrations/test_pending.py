@@ -137,6 +137,7 @@ VARYING = ("CURRENT_TIMESTAMP", "random", "subsec")
 
 @pytest.mark.slow
 @given(st.lists(st.lists(st.sampled_from(STEPS), min_size=1, max_size=2), min_size=1, max_size=3))
+@pytest.mark.long
 def test_read_before_the_wake_equals_the_same_read_after_it(
     migrations: list[Sequence[str]],
 ) -> None:

@@ -193,6 +193,7 @@ class Disturbed(Led):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("members", "seeds"), [(3, 100), (5, 30)])
+@pytest.mark.long
 def test_P80_no_worker_has_a_lease_while_another_member_leads(members: int, seeds: int) -> None:
     counts = Counter[str]()
     for seed in range(seeds):
