@@ -476,6 +476,14 @@ def test_restore_to_a_time_names_each_database_that_has_no_state_at_that_time(
     assert any("shop/expired" in line and "left out" in line for line in prepared.report)
 
 
+def test_restore_to_a_time_misses_no_database_that_was_dropped_before_or_created_after_it(
+    prefix: Prefix, tmp_path: Path
+) -> None:
+    prefix.update(Catalog(dropped={ONE: 0.0, TWO: 1.0}))
+    put(prefix, tmp_path, link(), Segment(TWO, 1, 1, 1, "link", 6))
+    assert not [line for line in restore(prefix, tmp_path, at=5).report if "dropped" in line]
+
+
 def test_wrong_history_secret_can_neither_read_nor_write_the_bucket(
     prefix: Prefix, directory: str, tmp_path: Path
 ) -> None:
