@@ -14,6 +14,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence, Sized
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -377,11 +378,15 @@ class Objects:
 
     def _store(self, size: int = 0) -> LocalStore | S3Store:
         """Return the client for a request that sends ``size`` bytes."""
+        if self._directory is not None:
+            return self._local_store
+        return self._given_store or self._s3_store(size)
+
+    @cached_property
+    def _local_store(self) -> LocalStore:
         from obstore.store import LocalStore
 
-        if self._directory is not None:
-            return LocalStore(self._directory)
-        return self._given_store or self._s3_store(size)
+        return LocalStore(self._directory)
 
     def _s3_store(self, size: int) -> S3Store:
         timeouts = s3.upload_timeouts(size)

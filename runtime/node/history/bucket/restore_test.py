@@ -89,7 +89,7 @@ def _rows(
     history = History(scratch / origin.history)
     try:
         history.create()
-        prefix.get_all(listing, dict.fromkeys(needed), history.path)
+        prefix.get_all(listing, needed, history.path)
         history.materialize(origin, file := scratch / "restored.sqlite", room)
         return contents.digest_of_file(file)
     finally:

@@ -14,7 +14,7 @@ See ``specs/design/backup.md#rotating-the-secret``.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from typing import Final
 
 import msgspec
@@ -138,27 +138,19 @@ class SecretRotation(Service):
             )
             return
         failures: list[HistoryError] = []
-        errors: list[Exception] = []
-        limiter = trio.CapacityLimiter(_AT_ONCE)
 
-        async def replace(objects: list[Stored]) -> bool:
-            """Return whether the bucket fails, which cancels the other calls."""
+        async def replace(groups: Iterator[list[Stored]]) -> None:
             nonlocal remaining
-            async with limiter:
-                for stored in objects:
-                    self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
-                    try:
-                        await self._bucket.reencrypt(stored)
-                    except Missing:
-                        pass  # A compaction has deleted the object meanwhile.
-                    except (Damaged, WrongSecret) as error:
-                        failures.append(error)
-                        continue
-                    except (HistoryError, OSError) as error:
-                        errors.append(error)
-                        return True
-                    remaining -= 1
-            return False
+            for stored in chain.from_iterable(groups):
+                self._report(f"{remaining} objects of the backup may need an older key", _KEEP)
+                try:
+                    await self._bucket.reencrypt(stored)
+                except Missing:
+                    pass  # A compaction has deleted the object meanwhile.
+                except (Damaged, WrongSecret) as error:
+                    failures.append(error)
+                    continue
+                remaining -= 1
 
         for folder in (folder for folder, count in counts.items() if count):
             if folder == "journal":
@@ -167,9 +159,10 @@ class SecretRotation(Service):
             outdated = self._outdated(folder)
             while batch := await thread(list[Stored], islice(outdated, _BATCH)):
                 # The objects of one history share its lock, so only different ones can overlap.
-                groups = groupby(batch, lambda stored: stored.name.rpartition("/")[0])
-                await run_for_each([[*group] for _, group in groups], replace)
-                if errors:
+                by_folder = groupby(batch, lambda stored: stored.name.rpartition("/")[0])
+                groups = ([*group] for _, group in by_folder)
+                # An error cancels no other call, whose thread would go on without its lock.
+                if errors := await run_for_each([groups] * _AT_ONCE, replace):
                     raise errors[0]
         if failures:
             raise HistoryError(

@@ -575,7 +575,7 @@ class Bucket(Service):
         listing = self._prefix.listing(history)
         theirs = Timeline(history, listing)
         plans = (theirs.plan(Origin(history, position)) for position in positions)
-        needed = dict.fromkeys(segment for plan in plans for segment in plan.segments)
+        needed = [segment for plan in plans for segment in plan.segments]
         self._prefix.get_all(listing, needed, None)
 
     async def evict(self, incarnation: str, generation: int) -> bool:

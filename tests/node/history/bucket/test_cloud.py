@@ -297,7 +297,7 @@ def test_listing_and_download_resume_after_a_cut(s3: str, cloud: Cloud) -> None:
         (Error(400, "AuthorizationHeaderMalformed", "The region is wrong"), "AWS_REGION"),
     ],
 )
-def test_error_has_the_code_and_the_message_of_the_service_and_says_what_to_do(
+def test_bucket_error_has_its_code_message_and_advice(
     s3: str, cloud: Cloud, error: Error, advice: str
 ) -> None:
     objects = Objects(s3, CLUSTER, SECRET)
