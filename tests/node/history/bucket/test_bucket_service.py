@@ -229,7 +229,9 @@ async def test_H7_upload_before_an_eviction_does_not_trust_an_earlier_one(
     stored = await trio.Path(directory).rglob(f"db/{ID}/*")
     writes = max(map(Path, stored), key=lambda path: path.stat().st_size)
     if fault == "corrupt":
-        writes.write_bytes(writes.read_bytes()[:-1] + b"?")
+        content = bytearray(writes.read_bytes())
+        content[-1] ^= 1
+        writes.write_bytes(content)
     else:
         writes.unlink()
 
