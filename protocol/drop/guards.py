@@ -38,18 +38,17 @@ def on_retire(turn: Turn, order: Retire) -> None:
 def _objection(turn: Turn, order: Retire) -> str:
     """Return why the node should not be retired, or an empty string. A node that runs and has
     replicas was most likely named by mistake, and it may have the only log with the last writes."""
-    peer = order.peer
     count = turn.state.catalog.per_node[order.peer]
     if order.force and count and not order.responds:
-        return "it does not say which writes it has. Try again; if it is dead, leave out --force"
+        return "it does not say which writes it has. Try again; if it is dead, do not force it"
     if order.sole_writes:
         return (
             f"it may have writes that no other member has, for example of {order.sole_writes[0]}. "
-            f"Retire another node, or first: torpor recover {order.sole_writes[0]}; if "
-            f"that is not needed: torpor node decommission {peer}. Failing that, use --lose-writes "
-            "and keep its data directory, which torpor import can read"
+            f"Retire another node, or first recover {order.sole_writes[0]}. Decommission it if "
+            "that is not needed. Failing that, accept the loss of its writes, and keep its data "
+            "directory, which can be imported"
         )
     if count and order.responds and not order.force:
-        advice = f"torpor node decommission {peer} moves them away; --force gives up its replicas"
-        return f"it runs, and is a member of {count} of the databases; {advice}"
+        advice = "Decommission it to move its replicas, or force its retirement to give them up"
+        return f"it runs, and is a member of {count} of the databases. {advice}"
     return ""

@@ -205,6 +205,12 @@ def _condition(turn: Turn, peer: Peer) -> tuple[str, str]:
     return "", ""
 
 
+def nodes_down(state: NodeState, now: int) -> int:
+    """Count the nodes that are down, unhealthy or degraded."""
+    turn = Turn(state, now)
+    return sum(not is_live(turn, peer) or bool(_condition(turn, peer)[0]) for peer in state.known)
+
+
 def scarce(state: NodeState, now: int) -> frozenset[str]:
     """Return the incarnations of the databases of which no majority of the members is live. A
     replica that this node has set aside may be all that is left of such a database, so the caller

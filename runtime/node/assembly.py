@@ -182,7 +182,7 @@ def confinement_problems() -> list[Finding]:
         return []
     summary = "This kernel cannot fully confine the sandboxes"
     if unconfined.CHOSEN:
-        summary = "This node runs with --unconfined, which is only for development"
+        summary = "This node runs unconfined, which is only for development"
     detail = f"If a tenant exploits a bug in SQLite, then {missing}."
     return [Finding("warning", "unconfined", summary, detail)]
 
@@ -501,6 +501,7 @@ async def assemble(
         migration_sets=migration_sets,
         migration_stops=migration_stops,
         history_secret=prerequisites.history_secret,
+        secret=keys.ca_key,
     )
 
     def give_up(removal: RemoveReplica) -> None:

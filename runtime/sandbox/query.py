@@ -29,7 +29,7 @@ _Schemas = dict[tuple[str, ...], Schema]
 """The cache of expected schemas (``Migrator.schemas``) that all databases of one query share."""
 _MIGRATE_FIRST: Final = (
     "run this query on that database alone, which migrates it, or migrate all databases with "
-    "`torpor migrate push --eager`"
+    "an eager push"
 )
 
 

@@ -366,7 +366,7 @@ class Admin:
         return self._client.request(call, COPY_S)
 
     def list_migrations(
-        self, match: str | None = None, *, app: str | None = None
+        self, match: str | None = None, *, app: str | None = None, cursor: str | None = None
     ) -> tuple[MigrationStatus, ...]:
         """List the migration sets, and how many databases are at each migration. This wakes no
         database.
@@ -374,25 +374,32 @@ class Admin:
         Args:
             match: Only the set with this pattern.
             app: Only this application's. An application's key sees only its own.
+            cursor: List the ``failures`` that follow the database with this name.
         """
-        call = managed.page("migration/list", MigrationStatus, app=app, match=match)
+        call = managed.page("migration/list", MigrationStatus, app=app, match=match, cursor=cursor)
         return (self._client.request(call, SET_S)).items
 
-    def pause_migrations(self, match: str, *, app: str | None = None) -> str:
+    def pause_migrations(
+        self, match: str, *, app: str | None = None, push: str | None = None
+    ) -> str:
         """Pause the rollout of the migrations that were pushed last. Each database keeps serving
         with the schema that it has.
 
         Args:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
+            push: The set's ``push``, as it was listed. If there has been another push since, this
+                raises ``Conflict`` and changes nothing.
 
         Returns:
             A sentence that says what has happened or begun.
         """
-        call = managed.change("migration/pause", app=app, match=match)
+        call = managed.change("migration/pause", app=app, match=match, push=push)
         return self._client.request(call, SET_S)
 
-    def resume_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
+    def resume_migrations(
+        self, match: str, *, app: str | None = None, force: bool = False, push: str | None = None
+    ) -> str:
         """Continue a rollout that is paused. Databases that have failed are tried again, also after
         the rollout has ended.
 
@@ -400,14 +407,17 @@ class Admin:
             match: The names of the set's databases, as a pattern such as ``"t-*"``.
             app: The application. Defaults to the key's; an operator has to name one.
             force: Continue the rollout without the databases on which a migration fails.
+            push: As for :meth:`pause_migrations`.
 
         Returns:
             A sentence that says what has happened or begun.
         """
-        call = managed.change("migration/resume", app=app, match=match, force=force)
+        call = managed.change("migration/resume", app=app, match=match, force=force, push=push)
         return self._client.request(call, SET_S)
 
-    def undo_migrations(self, match: str, *, app: str | None = None, force: bool = False) -> str:
+    def undo_migrations(
+        self, match: str, *, app: str | None = None, force: bool = False, push: str | None = None
+    ) -> str:
         """Withdraw the migrations that were pushed last, and begin to restore each migrated
         database to its state before them.
 
@@ -416,11 +426,12 @@ class Admin:
             app: The application. Defaults to the key's; an operator has to name one.
             force: Also restore databases that were written to after the migration. Those writes
                 then remain only in their history.
+            push: As for :meth:`pause_migrations`.
 
         Returns:
             A sentence that says what has happened or begun.
         """
-        call = managed.change("migration/undo", app=app, match=match, force=force)
+        call = managed.change("migration/undo", app=app, match=match, force=force, push=push)
         return self._client.request(call, SET_S)
 
     def set_baseline(self, name: str, migration: str, *, app: str | None = None) -> str:

@@ -34,9 +34,13 @@ _NODE: Final = {"peer": "name-of-a-node"}
 class Whoami(Identity, frozen=True):
     """Describes the caller. `key` is the id of its API key, and `app` is empty for an operator.
     `time` is the cluster's time in Unix seconds, or null while a majority of the nodes' clocks has
-    not confirmed it."""
+    not confirmed it. `expires` is when the caller's key or token expires, in Unix seconds, or 0 for
+    never. `nodes_down` counts the nodes that are down or unhealthy as the responding node sees
+    them, and is null unless the scope is admin or operator."""
 
     time: float | None = None
+    expires: int = 0
+    nodes_down: int | None = None
 
 
 WHOAMI: Final = Operation(
@@ -269,6 +273,7 @@ CREATE_KEY: Final = Operation(
     path="key/create",
     summary="Create an API key",
     example={"scope": "read", "databases": "docs-example", "name": "example"},
+    problems=("conflict",),
     needs_operator=lambda arguments: arguments.scope == "operator",
 )
 
@@ -381,7 +386,8 @@ class NodeInfo(Struct, frozen=True):
 
 class Finding(Struct, frozen=True):
     """A problem in the cluster. `databases` is the number of databases that it affects, and `since`
-    is when it began, in Unix seconds."""
+    is when it began, in Unix seconds. `summary` says only what is wrong. `text` begins with it, and
+    goes on with the details and the advice, which may name commands."""
 
     severity: str
     kind: str
@@ -389,6 +395,7 @@ class Finding(Struct, frozen=True):
     databases: int
     since: int | None
     text: str
+    summary: str
 
 
 class NodeBackup(Struct, frozen=True):

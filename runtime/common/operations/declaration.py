@@ -123,7 +123,6 @@ class Target(Struct, frozen=True):
     incarnation: Text = ""
     """The unique id of the database, as the gateway has looked it up by its name in the node's
     directory."""
-    idempotency_key: Text = ""
 
 
 class Identity(Struct, frozen=True):
@@ -208,7 +207,8 @@ class Operation[A: Struct](Struct, frozen=True, kw_only=True):
     in addition to those that all operations have."""
     body_bytes: int = 16 << 10
     keyed: bool = False
-    """Whether the operation accepts an ``Idempotency-Key`` header."""
+    """Whether the handler itself honours an ``Idempotency-Key``. See :attr:`stores_result` for the
+    other operations."""
     heavy: bool = False
     """Whether a request occupies one of the few slots with which a gateway worker limits concurrent
     reads of history."""
@@ -234,6 +234,12 @@ class Operation[A: Struct](Struct, frozen=True, kw_only=True):
     def method(self) -> Literal["GET", "POST"]:
         return "POST" if self.changes else "GET"
 
+    @property
+    def stores_result(self) -> bool:
+        """Whether the node keeps the result for a repetition with the same ``Idempotency-Key``
+        (:mod:`runtime.node.admin.repetitions`). It keeps no rows of tenants: a query runs again."""
+        return self.changes and not self.keyed and not self.reveals_data
+
 
 def authorized[A: Struct](operation: Operation[A], caller: Identity, arguments: A) -> A:
     """Check that ``caller`` may call the operation with these arguments, and return the arguments.
@@ -250,7 +256,7 @@ def authorized[A: Struct](operation: Operation[A], caller: Identity, arguments: 
     if operation.access != "admin" or of_cluster or not isinstance(arguments, OfApp):
         raise Rejected(
             f"this needs an operator key, but the key {caller.key} has the scope {caller.scope} in "
-            f"{caller.app}: on a node, run `torpor key create --scope operator`",
+            f"{caller.app}: use one, or create an operator key on a node",
             "forbidden",
         )
     # Tokens are rejected, because the holder of one could otherwise create an API key, which would

@@ -58,6 +58,15 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     so that a new or restored database of the same name is migrated as usual."""
     undos: Annotated[int, Since(8)] = 0
     """How many pushes were undone."""
+    pushed_at: Annotated[int, Since(8)] = 0
+    """When the latest push was made, in Unix nanoseconds, or 0 under an older protocol version."""
+
+    @property
+    def push(self) -> str:
+        """Identifies the latest push that has added or squashed migrations, also once it is undone.
+        The time tells two pushes of the same migrations apart."""
+        migrations = self.plan.migrations + self.withdrawn
+        return f"{self.pushed_at}.{migrations[-1].digest[:16]}" if migrations else ""
 
     def needs_rollout(self, name: str) -> bool:
         """Return whether a rollout has to migrate this database even if it hibernates. That is so

@@ -22,13 +22,13 @@ _INDEXED: Final = 4
 compared in constant time."""
 
 
-def new_key() -> tuple[str, str]:
+def new_key(key_id: str = "") -> tuple[str, str]:
     """Return a new API key ``torpor_<id>_<secret>``, and its SHA-256 in hex, which is what is
     stored.
 
-    The id (eight hex digits) may be logged. The secret has 128 bits.
+    The id (eight hex digits) may be logged, and is random by default. The secret has 128 bits.
     """
-    key = f"torpor_{secrets.token_hex(4)}_{secrets.token_urlsafe(16)}"
+    key = f"torpor_{key_id or secrets.token_hex(4)}_{secrets.token_urlsafe(16)}"
     return key, digest_of(key)
 
 

@@ -62,8 +62,8 @@ class Management:
                 operation.takes,
                 _list_of(operation.gives) if operation.many else operation.gives,
                 writes=operation.changes,
-                keyed=None,
-                problems=(*DATABASE, *operation.problems),
+                keyed=operation.changes,
+                problems=_problems(operation),
                 summary=operation.summary,
                 example=operation.example,
                 access=operation.access,
@@ -109,7 +109,6 @@ class Management:
         async def run(call: Call) -> bytes:
             return await self.on_database(operation, call, _decoded(operation, call.body))
 
-        rejects_key = operation.changes and not operation.keyed
         return Endpoint(
             operation.path,
             (operation.method,),
@@ -119,8 +118,8 @@ class Management:
             operation.takes,
             operation.gives,
             writes=operation.changes,
-            keyed=None if rejects_key else operation.keyed,
-            problems=(*DATABASE, *operation.problems),
+            keyed=operation.changes,
+            problems=_problems(operation),
             summary=operation.summary,
             example=operation.example,
         )
@@ -150,7 +149,7 @@ class Management:
             described = await self._queues.describe(call.app, name, call.deadline)
             if not call.caller.reaches(described.incarnation):
                 raise unauthorized(DROPPED)
-            target = Target(call.app, incarnation or described.incarnation, call.idempotency_key)
+            target = Target(call.app, incarnation or described.incarnation)
             arguments = orjson.dumps(msgspec.to_builtins(options) | msgspec.to_builtins(target))
             run = self._polls.run if operation.waits else self._queues.operate
             return await run(operation, call, arguments)
@@ -166,6 +165,11 @@ class Management:
                 "a token of one database cannot create another database: use an API key",
             )
         self._storage.check_quota(call.app)
+
+
+def _problems(operation: Operation[Any]) -> tuple[str, ...]:
+    reused = ("idempotency-key-reused",) if operation.stores_result else ()
+    return (*DATABASE, *operation.problems, *reused)
 
 
 def _decoded[A: Struct](operation: Operation[A], body: bytes) -> A:

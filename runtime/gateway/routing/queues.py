@@ -13,6 +13,7 @@ for a free *slot*.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import product
@@ -34,7 +35,7 @@ from runtime.common.channel.frames import (
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.machine import clock
 from runtime.common.operations.declaration import Operation
-from runtime.common.requests.calls import Call
+from runtime.common.requests.calls import CLIENT_LEFT, Call
 from runtime.common.requests.problems import LOST_NODE, ApiError
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.routing.routes import Routes
@@ -258,15 +259,27 @@ class Queues:
         """Have the node run a management operation with the JSON ``arguments``, and return the body
         of its response. Raises :class:`ApiError`."""
         call.caller.check()
-        fields = (operation.name, arguments, call.caller.who, call.request_id)
+        expires = call.caller.validity.expires if call.caller.validity else math.inf
         order = Operate(
-            self._config.worker, self._next_request_id(), *fields, clock.monotonic(), call.address
+            self._config.worker,
+            self._next_request_id(),
+            operation.name,
+            arguments,
+            call.caller.who,
+            call.request_id,
+            clock.monotonic(),
+            call.address,
+            call.idempotency_key,
+            call.caller.credential,
+            0 if expires == math.inf else int(expires),
         )
         abandoned = Abandoned(self._config.worker, order.request)
+        # A client with an idempotency key may come back for the result, so its operation goes on.
+        ignored = CLIENT_LEFT if call.idempotency_key and operation.stores_result else ""
 
         async def notify_when_cancelled() -> None:
             with suppress(ApiError):
-                while not call.ticket.cancelled:
+                while call.ticket.cancelled in ("", ignored):
                     await asyncio.sleep(_CANCELLED_POLL_S)
                     call.caller.check()  # A restore may take minutes, and outlive its key.
             self._send(abandoned)

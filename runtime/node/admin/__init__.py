@@ -5,7 +5,7 @@ the handlers to a node.
 
 - ``control`` receives the operations of all features, from the control socket and from the
   gateway, and logs each change in :mod:`runtime.node.services.audit`. :mod:`torpor.cli.rpc` is
-  the client of that socket.
+  the client of that socket. ``repetitions`` honours their idempotency keys.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
 - ``tenants`` names the databases that use their whole share of a node, and cancels their work.
 - ``redundancy`` checks whether a node can be stopped.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hmac
+import time
 from typing import Any, Final
 
 import msgspec
@@ -34,8 +36,11 @@ _LIMITS: Final[tuple[LimitKind, ...]] = ("size", "databases", "rate")
 
 
 class Applications(Service):
-    def __init__(self, node: LocalNode) -> None:
+    """``secret`` is one that all nodes share, and that no rotation replaces."""
+
+    def __init__(self, node: LocalNode, secret: bytes) -> None:
         self._node = node
+        self._secret = hmac.digest(secret, b"torpor key ids 1", "sha256")
         self._creations = Rates[str](KEYS_A_DAY / 86400, KEYS_A_DAY, KEYS)
 
     @handles(operations.LIST_APPS)
@@ -90,12 +95,13 @@ class Applications(Service):
         """Create an API key. The engine gets only the key's digest, so no recording contains its
         text. A caller never chooses the digest, because with the digest of another key it could
         change what that key may do."""
+        derived_id = self._derived_id(arguments.app, request) if request.idempotency_key else ""
         valid = self._valid_keys()
         if request.caller.scope != "operator":
             self._check_own_key(request.caller, arguments.expires, valid)
         elif len(valid) >= KEYS:
             raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first")
-        text, digest = new_key()
+        text, digest = new_key(derived_id)
         key_id = id_of(text) or ""
         key_fields = (
             arguments.app,
@@ -111,6 +117,21 @@ class Applications(Service):
         request.audited |= {"id": key_id, "scope": arguments.scope}
         requested = msgspec.structs.asdict(arguments)
         return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **requested)
+
+    def _derived_id(self, app: str, request: Request) -> str:
+        """Return the id for the key of a request with an idempotency key. It is the same on all
+        nodes, so that a repetition finds that key, and then this raises :class:`Rejected`. The
+        secret keeps a caller from choosing an id, such as that of a key in a node's settings."""
+        caller = request.caller
+        subject = f"{caller.key} {caller.app} {request.idempotency_key}".encode()
+        key_id = hmac.digest(self._secret, subject, "sha256").hex()[:8]
+        if any(key.id == key_id and key.app == app for key in self._node.state.keys.values()):
+            raise Rejected(
+                f"this request has already created the key {key_id}, whose secret cannot be shown "
+                "again: if you do not have it, revoke that key and create another",
+                "conflict",
+            )
+        return key_id
 
     def _valid_keys(self) -> list[ApiKey]:
         now = clock.now()
@@ -128,9 +149,10 @@ class Applications(Service):
             )
         for key in self._node.state.keys.values():
             if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
+                date = time.strftime("%Y-%m-%d at %H:%M:%S UTC", time.gmtime(key.expires))
                 raise Rejected(
-                    f"a key cannot create a key that outlives it: set expires to {key.expires} "
-                    "(Unix seconds) or earlier",
+                    f"your key expires on {date}, and cannot create a key that outlives it: let "
+                    "the new key expire by then",
                     "forbidden",
                 )
         if not self._creations.take(caller.app, self._node.clock() / 1e6):

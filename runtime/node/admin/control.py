@@ -34,6 +34,7 @@ from runtime.common.channel import frames
 from runtime.common.operations import declaration as operations
 from runtime.common.operations.declaration import OPERATOR, Identity, Operation, Rejected, Target
 from runtime.common.operations.registry import OPERATIONS
+from runtime.node.admin.repetitions import Repetitions
 from runtime.node.services.audit import AuditLog
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Page, Request
@@ -79,6 +80,7 @@ class Control:
         worker limits its requests to the node."""
         self._pending: dict[int, _Pending] = {}
         """The requests of gateway workers that have no response yet, by request number."""
+        self._repetitions = Repetitions(node.state)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises OSError when the socket cannot be made."""
@@ -150,7 +152,14 @@ class Control:
         client of such a request has disconnected, or an entry for the audit log."""
         if isinstance(frame, frames.Operate):
             caller = Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
-            request = Request(caller, frame.request_id, frame.sent_at, frame.address)
+            request = Request(
+                caller,
+                frame.request_id,
+                frame.sent_at,
+                frame.address,
+                frame.idempotency_key,
+                frame.expires,
+            )
             operation = OPERATIONS[frame.operation]
             self._pending[frame.request] = _Pending(operation, request, trio.CancelScope())
             self._frames[0].send_nowait(frame)
@@ -175,12 +184,20 @@ class Control:
 
     async def _respond(self, frame: frames.Operate) -> None:
         operation, request, scope = self._pending[frame.request]
+
+        async def perform() -> bytes:
+            fields = msgspec.json.decode(frame.arguments)
+            answer = await self._perform(operation, fields, request)
+            return _body(operation, request.caller, answer)
+
         # No response is needed after the timeout, because the worker has its own deadline.
         with scope, trio.move_on_after(operation.timeout_s):
             try:
-                fields = msgspec.json.decode(frame.arguments)
-                answer = await self._perform(operation, fields, request)
-                responses = _in_frames(frame, _body(operation, request.caller, answer))
+                if frame.idempotency_key and operation.stores_result:
+                    body = await self._repetitions.once(frame, perform)
+                else:
+                    body = await perform()
+                responses = _in_frames(frame, body)
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
                 responses = [
@@ -256,7 +273,6 @@ class Control:
         and add its name to the audit entry. Raises :class:`Rejected`."""
         database_fields = {"app": target.app, "name": name, "incarnation": target.incarnation}
         request.audited = database_fields | request.audited
-        request.idempotency_key = target.idempotency_key
         request.resolved = self._node.record(target.app, name, target.incarnation)
 
 

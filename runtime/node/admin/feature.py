@@ -40,6 +40,7 @@ async def add_admin(
     migration_sets: SetStore,
     migration_stops: Stops,
     history_secret: Secret | None,
+    secret: bytes,
 ) -> None:
     """Add the services to the node. Raises :class:`runtime.node.workers.bind.GatewayFailed`
     if the port for the metrics is taken."""
@@ -51,7 +52,7 @@ async def add_admin(
         monitor,
         Status(node, monitor),
         Databases(node, monitor, settings.database.max_size),
-        Applications(node),
+        Applications(node, secret),
         Nodes(node, monitor, gateway, joins),
         Redundancy(node),
         Tenants(node, usage, gateway, migration_sets, migration_stops),

@@ -74,7 +74,7 @@ _AT_ONCE: Final = 2
 """How many databases one node restarts at the same time."""
 _TOKENS_KEPT: Final = (
     "tenants' tokens stay valid, so whoever had the older secret can still forge one. If that "
-    "machine was stolen or broken into, run: torpor secret rotate --end-tokens 24h"
+    "machine was stolen or broken into, make a rotation that ends the tokens"
 )
 _PERMANENT_WARNINGS: Final = (
     (
@@ -190,8 +190,8 @@ class Rotation(Service):
         if doubtful := members - self._trusted - trust:
             raise Rejected(
                 f"the secret is not rotated: {self._names(doubtful)} may have joined with a secret "
-                "that a retired machine has. Retire each that is not yours, and repeat this with "
-                "--trust NAME for each that is"
+                "that a retired machine has. Retire each that is not yours, and then "
+                "repeat this and trust each that is"
             )
         secret = Secret(
             self._keyring.current.number + 1,

@@ -1,8 +1,8 @@
 """Answers ``torpor status``, the console and the metrics, from the engine's views and from what the
 node's services report (R61).
 
-The engine only knows a monotonic clock, so times of day are added here. The command line and the
-console both show a problem's ``text`` as it is composed here.
+The engine only knows a monotonic clock, so times of day are added here. A problem's ``text`` is for
+the command line, and its ``summary`` suits any interface.
 """
 
 from __future__ import annotations
@@ -34,7 +34,12 @@ class Status(Service):
     def whoami(self, _arguments: Arguments, request: Request) -> operations.Whoami:
         caller = request.caller
         now = clock.now() if clock.estimate().agreed else None
-        return operations.Whoami(caller.key, caller.app, caller.scope, caller.databases, now)
+        nodes_down = None
+        if caller.scope in ("admin", "operator"):
+            nodes_down = views.nodes_down(self._node.state, self._node.clock())
+        return operations.Whoami(
+            caller.key, caller.app, caller.scope, caller.databases, now, request.expires, nodes_down
+        )
 
     @handles(operations.NODE_STATUS)
     def of_node(self, _arguments: Arguments) -> dict[str, Any]:
@@ -150,7 +155,8 @@ def problems(
 
     Returns:
         For each: ``severity``, ``kind``, ``node`` (a name, or empty), ``databases`` (how many it
-        affects), ``since`` (Unix seconds, or None) and ``text``, with times in the local zone.
+        affects), ``since`` (Unix seconds, or None), ``text``, with times in the local zone, and
+        ``summary``, which is the first sentence of that text without its time.
     """
     rows: list[dict[str, Any]] = []
     for finding in worst_first(findings):
@@ -168,6 +174,7 @@ def problems(
                 "databases": finding.databases,
                 "since": since,
                 "text": with_names(str(attrs.evolve(finding, summary=summary)), names),
+                "summary": with_names(finding.summary, names),
             }
         )
     return rows

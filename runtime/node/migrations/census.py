@@ -30,6 +30,8 @@ class Census:
 
     def __init__(self, state: NodeState, app: str, match: str, plan: Plan) -> None:
         self.plan: Final = plan
+        self.is_rehearsed = False
+        """Whether each counted database that lacks migrations has passed a rehearsal of them."""
         self._state = state
         self._app = app
         self._match = match

@@ -25,6 +25,8 @@ from msgspec.structs import replace
 from protocol.cluster import directory
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.common.machine import clock
 from runtime.common.operations import migrations as operations
 from runtime.common.operations.declaration import Changed, OfApp, Operation, Rejected
 from runtime.common.operations.migrations import CANCELLED, RESUMED, DatabaseError, Rehearsal
@@ -49,11 +51,20 @@ LISTED: Final = 100
 """The maximum number of databases in each list of a response, such as the list of failures."""
 _NAMED: Final = 10
 """An error message names at most this many databases."""
+_PUSHED_AT_SINCE: Final = 8
+"""The first protocol version with :attr:`MigrationSet.pushed_at`. An older coordinator would lose
+it in the next wave, which would look like another push."""
 _WAVES: Final = {
     "first": "the first database is being migrated",
     "ten": "the next ten databases are being migrated",
     "awake": "the databases that are awake or slow are being migrated",
     "rest": "the databases that have woken meanwhile are being migrated",
+}
+
+_NOT_RESUMED: Final = {
+    "rolling": "{} is being rolled out already",
+    "done": "{} is not paused, and has no failed migration to try again",
+    "undone": "the push after {} was undone",
 }
 
 
@@ -115,6 +126,7 @@ class Migrations(Service):
             await self._prepare_push(arguments, folder),
             eager=arguments.eager,
             force=arguments.force,
+            now_ns=clock.now_ns() if self._state.versions.written >= _PUSHED_AT_SINCE else 0,
         )
         new = pushed(stored := self._stored(arguments))
         rehearsal = None
@@ -313,7 +325,7 @@ class Migrations(Service):
         migration_set = sets.set_of(self._stored(arguments), arguments.name)
         if migration_set is None:
             raise Rejected(f"{label} is in no migration set: push the folder first", "not-found")
-        of_set = operations.OfSet(app=arguments.app, match=migration_set.match)
+        of_set = operations.OfPush(app=arguments.app, match=migration_set.match)
         changed = partial(
             changes.with_baseline, database=arguments.name, baseline=arguments.migration
         )
@@ -341,13 +353,21 @@ class Migrations(Service):
         return Changed(f"{label} counts as having schema {number} ({arguments.migration})")
 
     async def _change(
-        self, arguments: operations.OfSet, changed: Callable[[MigrationSet], MigrationSet]
-    ) -> MigrationSet:
+        self, arguments: operations.OfPush, changed: Callable[[MigrationSet], MigrationSet]
+    ) -> tuple[MigrationSet, MigrationSet]:
+        """Change a set unless its latest push is another one, and return the set as it was and as
+        it is. The check is part of the store's compare-and-swap, so no push comes in between."""
+        attempts: list[MigrationSet] = []
+
         def of_all(current: Sets) -> Sets:
-            return changes.put(current, changed(changes.find(current, arguments.match)))
+            old = changes.find(current, arguments.match)
+            changes.check_push(old, arguments.push)
+            attempts.append(old)
+            return changes.put(current, changed(old))
 
         _validate_set(arguments)
-        return changes.find(await self._store.change(arguments.app, of_all), arguments.match)
+        stored = await self._store.change(arguments.app, of_all)
+        return attempts[-1], changes.find(stored, arguments.match)
 
     async def _stopped(
         self, operation: Operation[Any], arguments: operations.OfSet, detail: str
@@ -360,9 +380,11 @@ class Migrations(Service):
         return Changed(detail + unchecked)
 
     @handles(operations.PAUSE)
-    async def pause(self, arguments: operations.OfSet) -> Changed:
-        migration_set = await self._change(arguments, changes.paused)
+    async def pause(self, arguments: operations.OfPush) -> Changed:
+        old, migration_set = await self._change(arguments, changes.paused)
         detail = f"{_label(arguments)} is paused: "
+        if migration_set == old:
+            detail = f"nothing was changed, because {_label(arguments)} was paused already: "
         if migration_set.is_released:
             detail += _describe_state(migration_set)
         else:
@@ -371,19 +393,50 @@ class Migrations(Service):
 
     @handles(operations.RESUME)
     async def resume(self, arguments: operations.ResumeMigrations) -> Changed:
-        migration_set = await self._change(
-            arguments, partial(changes.resumed, force=arguments.force)
-        )
-        status = "is being rolled out" if migration_set.state == "rolling" else "was not paused"
-        return Changed(f"schema {migration_set.plan.last} of {_label(arguments)} {status}")
+        old, new = await self._change(arguments, partial(changes.resumed, force=arguments.force))
+        schema = f"schema {new.plan.last} of {_label(arguments)}"
+        if new == old:
+            return Changed(f"nothing was changed, because {_NOT_RESUMED[old.state].format(schema)}")
+        if old.state == "rolling":
+            return Changed(f"the rollout of {schema} now skips the databases on which it fails")
+        if old.state == "paused":
+            return Changed(f"{schema} is being rolled out")
+        return Changed(f"{schema} is being tried again on the databases that have failed")
 
     @handles(operations.UNDO)
     async def undo(self, arguments: operations.UndoMigrations) -> Changed:
-        migration_set = await self._change(
-            arguments, partial(changes.withdrawn, force=arguments.force)
-        )
-        detail = f"withdrawn from {_label(arguments)}: {_withdrawn(migration_set)}"
+        """Withdraw the latest push. If that was done before, only restore the databases that it has
+        left behind, provided that this undo may succeed on one of them."""
+
+        def undone(current: MigrationSet) -> MigrationSet:
+            if current == finished:
+                return current
+            return changes.withdrawn(current, force=arguments.force)
+
+        _validate_set(arguments)
+        await self._store.load()
+        seen = changes.find(self._stored(arguments), arguments.match)
+        changes.check_push(seen, arguments.push)
+        is_finished = seen.state == "undone" and not await self._may_restore(arguments, seen)
+        finished = seen if is_finished else None
+        old, new = await self._change(arguments, undone)
+        detail = f"withdrawn from {_label(arguments)}: {_withdrawn(new)}"
+        if new == old:
+            detail = f"nothing was changed, because this push was already {detail}"
+        elif old.withdrawn:
+            detail = f"the remaining databases are being restored; this push was already {detail}"
         return await self._stopped(operations.UNDO, arguments, detail)
+
+    async def _may_restore(
+        self, arguments: operations.UndoMigrations, migration_set: MigrationSet
+    ) -> bool:
+        """Return whether another undo of a set that is undone may restore a further database."""
+        deadline = trio.current_time() + operations.UNDO.timeout_s / 4
+        status = await self._status(arguments.app, migration_set, deadline)
+        obstacles = undo.obstacles(force=arguments.force)
+        faults = [migration_set.failures.get(failure.database) for failure in status.failures]
+        is_partial = status.unknown > 0 or status.failed > len(faults)
+        return is_partial or any(fault not in obstacles for fault in faults)
 
     @handles(operations.FORGET)
     async def forget(self, arguments: operations.OfSet) -> Changed:
@@ -426,8 +479,8 @@ class Migrations(Service):
         if behind:
             raise Rejected(
                 f"nothing was changed: {len(behind)} databases, such as {behind[0]}, show schema "
-                f"{number} but may not have stored it, and would lose it. First run `torpor "
-                "migrate push --eager` with the folder that was last pushed",
+                f"{number} but may not have stored it, and would lose it. First make an eager push "
+                "of the folder that was last pushed",
                 "conflict",
             )
 
@@ -479,37 +532,76 @@ class Migrations(Service):
             if arguments.match in ("", migration_set.match)
         ]
         await self._store.announce()
-        return [await self._status(app, migration_set, deadline) for app, migration_set in matching]
+        return [
+            await self._status(app, migration_set, deadline, arguments.cursor)
+            for app, migration_set in matching
+        ]
 
     async def _census(self, app: str, migration_set: MigrationSet) -> Census:
         """Return the census of a set. In a new one, all databases are pending."""
         census = self._censuses.get((app, migration_set.match))
-        if census is None or census.plan != migration_set.plan:
+        rehearses = _has_unlisted_failures(migration_set)
+        if (
+            census is None
+            or census.plan != migration_set.plan
+            or (rehearses and not census.is_rehearsed)
+        ):
             census = self._new_census(app, migration_set.match, migration_set.plan)
             async for records in Selection(self._state, app, migration_set.match):
                 census.note(records)
             self._censuses[app, migration_set.match] = census
+        census.is_rehearsed = rehearses
         return census
 
+    async def _read(
+        self, migration_set: MigrationSet, records: list[Record], deadline: float
+    ) -> list[Finding] | None:
+        """Return what a scan finds in these databases of a set.
+
+        If the set has no room for all its failures, only a rehearsal shows which of the other
+        databases that are behind fail too. Returns None if that has not ended by ``deadline``."""
+        plan = migration_set.plan
+        findings = (await self._scanner.run(records, Task(plan, runs=False))).databases
+        if not _has_unlisted_failures(migration_set):
+            return findings
+        behind = {
+            finding.database
+            for finding in findings
+            if finding.number != plan.last
+            and not finding.error
+            and finding.database not in migration_set.failures
+        }
+        doubtful = [record for record in records if record.creation.name in behind]
+        if not doubtful:
+            return findings
+        with trio.move_on_at(deadline):
+            task = Task(plan, runs=True, seconds=self._timeout_s)
+            rehearsed = (await self._scanner.run(doubtful, task)).databases
+            return [finding for finding in findings if finding.database not in behind] + rehearsed
+        return None
+
     async def _status(
-        self, app: str, migration_set: MigrationSet, deadline: float
+        self, app: str, migration_set: MigrationSet, deadline: float, cursor: str = ""
     ) -> operations.MigrationStatus:
         """Read the pending databases of a set's census, and return the set's status. Those that are
-        left at ``deadline`` count as unknown, and the next call continues with them."""
+        left at ``deadline`` count as unknown, and the next call continues with them. The listed
+        failures begin after the name ``cursor``."""
         last = migration_set.plan.last
-        task = Task(migration_set.plan, runs=False)
         census = await self._census(app, migration_set)
         listed = {*migration_set.slow, *migration_set.failures} - {ALL_OTHERS}
         numbers, pending = census.take(sorted(listed))
         total = numbers.total()
         current = numbers[last]
+        failed = 0
         failures = list[DatabaseError]()
         slow: list[Finding] = []
         while pending:
             await trio.lowlevel.checkpoint()
             records = [*filter(None, map(self._state.records.get, pending[-selection.PAGE :]))]
+            findings = await self._read(migration_set, records, deadline)
+            if findings is None:
+                break
             del pending[-selection.PAGE :]
-            findings = (await self._scanner.run(records, task)).databases
             census.note(records, findings)
             total += len(findings)
             numbers.update(finding.number for finding in findings if finding.number is not None)
@@ -518,7 +610,9 @@ class Migrations(Service):
                 if _is_current(migration_set, finding):
                     current += 1
                 elif error := _error(migration_set, finding):
-                    failures.append(DatabaseError(finding.database, error))
+                    failed += 1
+                    if finding.database > cursor:
+                        failures.append(DatabaseError(finding.database, error))
             failures = sorted(failures, key=lambda failure: failure.database)[:LISTED]
             if trio.current_time() > deadline:
                 break
@@ -545,6 +639,9 @@ class Migrations(Service):
             detail="; ".join(
                 [summary, _describe_state(migration_set), *_progress(migration_set, slow)]
             ),
+            failed=failed,
+            push=migration_set.push,
+            withdrawn=[migration.name for migration in migration_set.withdrawn],
         )
 
 
@@ -584,6 +681,13 @@ def _with_report(rehearsal: Rehearsal, report: Report[Finding]) -> Rehearsal:
     )
 
 
+def _has_unlisted_failures(migration_set: MigrationSet) -> bool:
+    """Return whether a rollout that has stopped may have failed on more databases than the set
+    remembers. The failures of an undo need no memory, because their databases show them."""
+    is_full = len(migration_set.failures) >= changes.FAILURES
+    return is_full and migration_set.state in ("paused", "done")
+
+
 def _is_current(migration_set: MigrationSet, finding: Finding) -> bool:
     """Return whether a database has the set's newest schema, and no other migration."""
     name = finding.database
@@ -602,23 +706,23 @@ def _error(migration_set: MigrationSet, finding: Finding) -> str:
         return undo.REASONS[fault]
     if finding.error == COMMITTING:
         return ""
+    withdrawn = [migration.digest for migration in migration_set.withdrawn]
+    if migration_set.state == "undone" and fault is None and finding.unknown[1] in withdrawn:
+        return "it still has a withdrawn migration; if it has later writes, it needs a forced undo"
     # During an undo, it is no error to have a withdrawn migration.
     if finding.error and not (migration_set.state == "undoing" and finding.unknown[0]):
         return finding.error
     if fault is None:
         return ""
-    retry = (
-        ", and `torpor migrate resume` tries again"
-        if finding.database in migration_set.final
-        else ""
-    )
+    is_final = finding.database in migration_set.final
+    retry = ", and resuming the rollout tries again" if is_final else ""
     if fault in (CANCELLED, RESUMED):
         return f"its migration was cancelled{retry}"
     if not fault.number:
         return f"it could not be reached ({fault.problem}){retry}"
     return (
         f"the migration to schema {fault.number} has failed with {fault.code or fault.problem}: "
-        f"`torpor migrate check` names the statement and the row{retry}"
+        f"a check of the folder names the statement and the row{retry}"
     )
 
 
@@ -688,6 +792,6 @@ def _rehearsal_error(rehearsal: Rehearsal) -> str:
     lines = [f"{failure.database}: {failure.error}" for failure in rehearsal.failures[:_NAMED]]
     summary = (
         f"nothing was pushed: it fails on {rehearsal.failed} of {rehearsal.databases} databases. "
-        "Fix their data or the migration, or leave them behind with --force"
+        "Fix their data or the migration, or leave them behind with a forced push"
     )
     return "\n".join([summary, *lines])

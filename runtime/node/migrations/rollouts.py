@@ -119,8 +119,8 @@ class Rollouts(Service):
             else:
                 continue
             subject = f"the migration of {app}/{migration_set.match}"
-            text = f"{subject} {problem}: see torpor migrate status"
-            findings.append(Finding("warning", "migration", text))
+            detail = "See torpor migrate status."
+            findings.append(Finding("warning", "migration", f"{subject} {problem}", detail))
         return findings
 
     def _still_failed(self, app: str, migration_set: MigrationSet) -> int:

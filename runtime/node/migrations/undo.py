@@ -22,12 +22,17 @@ _WRITTEN: Final = Fault("written-since")
 REASONS: Final = {
     _NOT_IN_HISTORY: (
         "the migration is older than its history, or came with a fork or an import: "
-        "replace it with a copy from before (torpor import --replace), or drop it"
+        "replace it by an import of an earlier copy, or drop it"
     ),
-    _WRITTEN: "it has writes after the migration, which only `undo --force` discards",
+    _WRITTEN: "it has writes after the migration, which only a forced undo discards",
 }
 """The text that ``torpor migrate status`` shows for each reason why an undo has not restored a
 database."""
+
+
+def obstacles(*, force: bool) -> tuple[Fault, ...]:
+    """Return the reasons that would keep a repeated undo from restoring a database too."""
+    return (_NOT_IN_HISTORY,) if force else (_NOT_IN_HISTORY, _WRITTEN)
 
 
 async def restore_before(

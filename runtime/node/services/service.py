@@ -83,6 +83,8 @@ class Request:
     address: str = ""
     """The IP address of the HTTP client, or empty on the control socket."""
     idempotency_key: str = ""
+    expires: int = 0
+    """When the caller's key or token expires, in Unix seconds, or 0 if it never does."""
     audited: dict[str, Any] = attrs.field(factory=dict[str, Any])
     """The arguments of the request's entry in the audit log. A handler may add to them."""
     resolved: Record | None = None

@@ -43,7 +43,7 @@ def with_keys(
     ]
     keys.load(solo.node.state, stored)
     node = LocalNode(solo.node.state, lambda: solo.now, feed, cast("Any", Rpc()), directory)
-    return Applications(node)
+    return Applications(node, b"secret")
 
 
 @pytest.mark.parametrize("ended", [{"revoked": True}, {"expires": 1}])

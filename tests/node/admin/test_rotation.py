@@ -293,7 +293,7 @@ async def test_rotation_requires_explicit_trust_in_a_node_that_joined_after_a_re
         await gone.start()
         await first.until(is_live(gone))
         code, text = await torpor(first, "secret", "rotate", "--yes")
-        assert (code, "repeat this with --trust" in text) == (1, True), text
+        assert (code, "(--trust NAME)" in text) == (1, True), text
         assert identity.load(first.data).keyring.rotations == ()
         await node_rpc(first, "retire", peer=gone.peer, force="running")
         code, text = await torpor(first, "secret", "rotate", "--yes")

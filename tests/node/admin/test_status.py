@@ -27,4 +27,5 @@ def test_R61_problems_come_worst_first_with_names_and_local_times() -> None:
         "db3 is down since 14:02. It has no replicas.",
         "Soon.",
     ]
+    assert [row["summary"] for row in rows] == ["Lost", "db3 is down", "Soon"]
     assert (rows[1]["node"], rows[1]["since"]) == ("db3", NOW - 120)

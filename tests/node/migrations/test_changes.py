@@ -64,6 +64,7 @@ def after(story: str) -> MigrationSet:
         ("3 waves final resume", "rolling", 3, 3),
         ("3 waves final resume final", "rolling", 3, 3),
         ("3 waves resume", "done", 3, 3),
+        ("3 waves fails resume", "rolling", 3, 3),
         # Only an undo lowers the required schema (P83).
         ("3 waves pause", "paused", 3, 1),
         ("3e wave wave wave pause", "paused", 3, 1),
@@ -89,6 +90,14 @@ def test_R95_each_sequence_of_commands_gives_the_expected_state_and_required_sch
 def test_P73_push_may_only_append_migrations(story: str, error: str) -> None:
     with pytest.raises(Rejected, match=error):
         after(story)
+
+
+def test_undo_that_is_under_way_is_started_again_only_to_force_it() -> None:
+    unforced = after("1 waves 3 waves undo")
+    forced = changes.withdrawn(unforced, force=True)
+    assert (forced.force, forced.push) == (True, unforced.push)
+    assert changes.withdrawn(unforced, force=False) == unforced
+    assert changes.withdrawn(forced, force=False) == forced
 
 
 @pytest.mark.parametrize("story", ["3 final resume", "3 waves final resume", "3 waves final 4"])

@@ -5,11 +5,16 @@ from __future__ import annotations
 
 import click
 
+from torpor.cli.hints import with_commands
+
 
 class Failed(click.ClickException):
     """The cluster has rejected the request, or the command could not do its work."""
 
     exit_code = 1
+
+    def format_message(self) -> str:
+        return with_commands(self.message)
 
 
 class NodeRejected(Failed):

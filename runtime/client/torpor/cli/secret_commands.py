@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from torpor.cli.admin import Admin, pass_admin, seconds_of
+from torpor.cli.hints import with_commands
 from torpor.cli.progress import progress
 
 _POLL_S: Final = 0.25
@@ -55,4 +56,5 @@ def rotate(admin: Admin, end_tokens: str | None, trust: tuple[str, ...], *, yes:
             if answer["awake"] < before:
                 advance(before - answer["awake"])
                 deadline = time.monotonic() + _STALLED_S
-    admin.show(answer, answer["detail"], *(f"- {text}" for text in answer["remaining"]))
+    remaining = [f"- {with_commands(text)}" for text in answer["remaining"]]
+    admin.show(answer, answer["detail"], *remaining)

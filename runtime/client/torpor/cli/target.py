@@ -26,6 +26,7 @@ from torpor import (
 from torpor.calls import NAME, NAME_RULE
 from torpor.cli.admin import Admin
 from torpor.cli.errors import Failed, Unusable
+from torpor.cli.hints import with_commands
 from torpor.cli.output import echo, line
 from torpor.cli.remote import Gateways
 
@@ -94,7 +95,7 @@ class Failures:
 
     def add(self, name: str, error: str) -> None:
         self._count += 1
-        echo(f"{name}: {line(error)}", err=True)
+        echo(f"{name}: {line(with_commands(error))}", err=True)
 
     @contextmanager
     def of(self, name: str) -> Generator[None]:
