@@ -45,7 +45,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow test-oldest test-next test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests application-tools run test check test-slow test-oldest test-next test-real durations long lint lint-pages lint-code types console-check format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help:
 	@sed -n -e 's/^##@ /\n/p' -e 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 26
@@ -96,6 +96,9 @@ lint-code:
 
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright
+
+console-check: test-tools ## Lint the console and check its types (ARGS=--write: format it)
+	@configs/console/check.sh $(VENV) $(ARGS)
 
 test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
 	$(COMPUTE) --tier slow $(ARGS)

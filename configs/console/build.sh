@@ -12,5 +12,5 @@ trap 'rm -rf "$place"' EXIT
 
 cp -R "$(dirname "$0")/." "$place"
 cd "$place"
-npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+npm ci --omit=dev --ignore-scripts --no-audit --no-fund --loglevel=error
 node build.js "$out"

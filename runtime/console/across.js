@@ -1,74 +1,208 @@
 // The page "Query all": runs one query on many databases of an application, without waking them.
-import { admin, useLoad, viewer } from "./api.js";
+import { admin, viewer } from "./api.js";
+import { combined, isNumeric, totalled } from "./combine.js";
+import { downloadCsv } from "./csv.js";
+import { AppField, Checkbox, checkLength, Choice, Field } from "./forms.js";
 import { Result, visible } from "./grid.js";
-import { combined } from "./sql.js";
-import { Button, count, counted, Empty, Failure, Field, Icon, Notice, Page } from "./ui.js";
-import { html, useState } from "./vendor/core.js";
+import { Pending, useLoad } from "./loading.js";
+import { Button, count, counted, Empty, Icon, linkTo, List, Notice, Page, usePage } from "./ui.js";
+import { html, useMemo, useState } from "./vendor/core.js";
+
+/**
+ * @import { DatabaseError, DatabaseRows, Rows } from "./combine.js"
+ * @typedef {{sql: string, app: string, match: string}} Query
+ */
 
 // The limit protects the memory of the browser tab. The command line has no such limit.
 const MOST_ROWS = 100_000;
-const NAMED = 20; // The maximum number of failed databases that the page lists.
+const LONGEST_SQL = 64 << 10;
+const DRAFT = "torpor.draft.all";
+const ROLES = [
+  ["omit", "Leave out"],
+  ["group", "Group by"],
+  ["sum", "Sum"],
+  ["min", "Minimum"],
+  ["max", "Maximum"],
+];
 
 /**
- * Runs a query on all matching databases, fetching every page of results. Resolves to {columns,
- * rows, failures, total}. After each page it calls `progress` with {read, total}, which count
- * databases.
+ * Runs a query on all matching databases, and fetches every page of results.
+ * @param {Query} query
+ * @param {AbortSignal} signal
+ * @param {(part: {results: DatabaseRows[], total: number}) => void} progress
  */
-async function queryAll(given, signal, progress) {
-  const results = [];
-  let total = 0;
-  let rowCount = 0;
-  for (let cursor = ""; cursor !== null; ) {
-    const page = await admin.queryAll({ ...given, cursor }, signal);
-    total = results.length + Number(page.total.value);
-    results.push(...page.items);
-    for (const { rows, error } of page.items) rowCount += error ? 0 : rows.length;
-    if (rowCount > MOST_ROWS) throw new Error(`The result has over ${count(MOST_ROWS)} rows. Aggregate them, or use torpor sql --match.`);
-    cursor = page.next_cursor;
-    progress({ read: results.length, total });
+async function queryAll(query, signal, progress) {
+  if (query.sql.length > LONGEST_SQL) {
+    throw new Error(`The query has more than ${count(LONGEST_SQL)} characters.`);
   }
-  return { ...combined(results), total };
+  /** @type {DatabaseRows[]} */
+  const results = [];
+  let rowCount = 0;
+  let cursor = "";
+  while (cursor !== null) {
+    const page = await admin.queryAll({ ...query, cursor }, signal);
+    const total = results.length + Number(page.total);
+    for (const item of page.items) {
+      results.push(item);
+      rowCount += item.error ? 0 : item.rows.length;
+    }
+    if (rowCount > MOST_ROWS) {
+      throw new Error(`The result has over ${count(MOST_ROWS)} rows. Aggregate them in the query.`);
+    }
+    cursor = page.next_cursor;
+    progress({ results, total });
+  }
+  return { results, total: results.length };
+}
+
+/** @param {HTMLFormElement} form */
+function valuesOf(form) {
+  return /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
+}
+
+/** @param {{currentTarget: HTMLFormElement}} event */
+function saveDraft({ currentTarget }) {
+  sessionStorage.setItem(DRAFT, JSON.stringify(valuesOf(currentTarget)));
+}
+
+/** @param {KeyboardEvent & {currentTarget: HTMLFormElement}} event */
+function submitOnControlEnter(event) {
+  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
+    event.preventDefault();
+    event.currentTarget.requestSubmit();
+  }
 }
 
 export function Across() {
-  const [given, setGiven] = useState();
+  const [draft] = useState(() => JSON.parse(sessionStorage.getItem(DRAFT) ?? "{}"));
+  const [run, setRun] = useState(/** @type {{query: Query, round: number} | null} */ (null));
+
+  /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
   function submit(event) {
     event.preventDefault();
-    setGiven({ query: Object.fromEntries(new FormData(event.currentTarget)), round: (given?.round ?? 0) + 1 });
+    const { sql, match, app = viewer.app } = valuesOf(event.currentTarget);
+    // The other pages and the command line write a pattern as APP/PATTERN.
+    const [, ownApp, pattern] = /^(?:([^/]*)\/)?(.*)$/.exec(match.trim()) ?? [];
+    setRun({ query: { sql, app: ownApp || app, match: pattern }, round: (run?.round ?? 0) + 1 });
   }
-  const pressed = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form.requestSubmit();
+
   return html`
     <${Page} title="Query all" about="Run one SELECT on many databases. None of them wakes, and pending migrations count as applied.">
-      <form class="card padded" onSubmit=${submit}>
-        <textarea name="sql" aria-label="SQL" rows="4" placeholder="SELECT count(*) AS users FROM users" required spellcheck=${false} onKeyDown=${pressed} />
+      <form class="card padded" onSubmit=${submit} onInput=${saveDraft} onKeyDown=${submitOnControlEnter}>
+        <textarea name="sql" aria-label="SQL" rows="4" placeholder="SELECT count(*) AS users FROM users"
+          defaultValue=${draft.sql} required spellcheck=${false} />
         <div class="row fields">
-          ${viewer.operator && html`<${Field} label="Application" name="app" required />`}
-          <${Field} label="Databases" name="match" defaultValue="*" required />
+          ${viewer.operator && html`<${AppField} initial=${draft.app} />`}
+          <${Field} label="Databases" name="match" initial=${draft.match ?? "*"} check=${checkLength} required />
           <${Button} type="submit" kind="primary" icon="Play">Run<//>
         </div>
       </form>
-      ${given && html`<${Outcome} key=${given.round} query=${given.query} />`}
+      ${run && html`<${Run} key=${run.round} query=${run.query} />`}
     <//>`;
 }
 
-function Outcome({ query }) {
-  const { data, error, loading } = useLoad((signal, progress) => queryAll(query, signal, progress), []);
-  if (error) return html`<${Failure} error=${error} />`;
-  if (loading) return html`<p class="pending" role="status">${data ? `${count(data.read)} of ${counted(data.total, "database")}…` : "Running…"}</p>`;
-  if (!data.total) return html`<${Empty} icon="Search" title="No database matches" />`;
-  const { columns, rows, failures, total } = data;
+/** @param {{query: Query}} props */
+function Run({ query }) {
+  const load = useLoad((signal, progress) => queryAll(query, signal, progress), []);
+  /** @type {{results: DatabaseRows[], total: number} | undefined} */
+  const data = /** @type {any} */ (load.data);
+  if (!data) {
+    return html`<${Pending} of=${load} />`;
+  }
+  if (load.loading) {
+    return html`<p class="pending" role="status">${count(data.results.length)} of ${counted(data.total, "database")}…</p>`;
+  }
+  if (!data.total) {
+    return html`<${Empty} icon="Search" title=${`No database matches ${query.app}/${query.match}`} />`;
+  }
+  return html`<${Combined} app=${query.app} results=${data.results} />`;
+}
+
+/** @param {{app: string, results: DatabaseRows[]}} props */
+function Combined({ app, results }) {
+  const all = useMemo(() => combined(results), [results]);
+  const numeric = useMemo(() => all.columns.map((_, index) => isNumeric(all.rows, index)), [all]);
+  const [roles, setRoles] = useState(/** @type {string[] | null} */ (null));
+  const shown = useMemo(() => (roles ? totalled(all, roles) : all), [all, roles]);
+  const { failures } = all;
+  const succeeded = results.length - failures.length;
+
+  function toggleTotal() {
+    const usual = numeric.slice(1).map((isNumber) => (isNumber ? "sum" : "group"));
+    setRoles(roles ? null : ["omit", ...usual]);
+  }
+
+  /** @type {(index: number, role: string) => void} */
+  const setRole = (index, role) => setRoles(roles && roles.with(index, role));
+  const share = failures.length
+    ? `only ${count(succeeded)} of ${count(results.length)} databases`
+    : counted(succeeded, "database");
   return html`
-    ${failures.length > 0 && html`
-      <${Notice} tone="bad">
-        <b>The result lacks ${count(failures.length)} of ${counted(total, "database")}.</b>
-        <pre>${failures.slice(0, NAMED).map((one) => visible(one)).join("\n")}${failures.length > NAMED && "\n…"}</pre>
-      <//>`}
-    ${columns && html`
+    ${failures.length > 0 && html`<${Failures} app=${app} failures=${failures} total=${results.length} />`}
+    ${
+      succeeded > 0 &&
+      html`
       <div class="card">
-        <${Result} columns=${["database", ...columns].map((name) => ({ name, type: "" }))} rows=${rows} file="databases">
+        ${roles && html`<${Roles} columns=${all.columns} numeric=${numeric} roles=${roles} onChange=${setRole} />`}
+        <${Result} key=${String(roles)} columns=${shown.columns.map((name) => ({ name, type: "" }))} rows=${shown.rows}
+          onDownload=${() => download(shown, failures)}>
           <span class="done" id="summary" role="status">
-            <${Icon} name="Check" />${counted(rows.length, "row")} from ${counted(total - failures.length, "database")}
+            <${Icon} name=${failures.length ? "TriangleAlert" : "Check"} />${counted(shown.rows.length, "row")} from ${share}
           </span>
+          <${Checkbox} checked=${!!roles} onChange=${toggleTotal}>${failures.length ? "Partial total" : "Total"}<//>
         <//>
-      </div>`}`;
+      </div>`
+    }`;
+}
+
+/**
+ * Saves a result. A partial one says so in its name, and has a row for each database that it lacks.
+ * @param {Rows} result
+ * @param {DatabaseError[]} failures
+ */
+function download({ columns, rows }, failures) {
+  if (!failures.length) {
+    downloadCsv("databases", columns, rows);
+    return;
+  }
+  const blank = columns.map(() => null);
+  const present = rows.map((row) => [...row, null]);
+  const missing = failures.map(({ database, error }) => [...blank, `${database}: ${error}`]);
+  downloadCsv("databases-partial", [...columns, "missing database"], [...present, ...missing]);
+}
+
+/**
+ * @param {{columns: string[], numeric: boolean[], roles: string[],
+ *   onChange: (index: number, role: string) => void}} props
+ */
+function Roles({ columns, numeric, roles, onChange }) {
+  const choices = columns.map((name, index) => {
+    /** @param {{target: HTMLSelectElement}} event */
+    function chosen({ target }) {
+      onChange(index, target.value);
+    }
+    const options = numeric[index] ? ROLES : ROLES.slice(0, 2);
+    return html`<${Choice} label=${visible(name)} options=${options} value=${roles[index]} onChange=${chosen} />`;
+  });
+  return html`<div class="toolbar">${choices}</div>`;
+}
+
+/** @param {{app: string, failures: DatabaseError[], total: number}} props */
+function Failures({ app, failures, total }) {
+  const [rows, pager] = usePage(failures, 5);
+  /** @type {[string, (failure: DatabaseError) => unknown, string][]} */
+  const columns = [
+    [
+      "Failed",
+      ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`,
+      "name",
+    ],
+    ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
+  ];
+  return html`
+    <${Notice} tone="bad"><b>The result lacks ${count(failures.length)} of ${counted(total, "database")}.</b><//>
+    <div class="card">
+      <${List} label="Failures" rows=${rows} columns=${columns} />
+      ${rows.length < failures.length && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
+    </div>`;
 }

@@ -1,10 +1,15 @@
+// @ts-nocheck
 // The page "Databases", which lists all databases that the key can access, and the page "Details"
 // of one database. Neither page wakes a database.
-import { admin, allDatabases, database, useLoad, viewer } from "./api.js";
+import { admin, allDatabases, Database, viewer } from "./api.js";
+import { Examples } from "./connect.js";
+import { prompt } from "./dialogs.js";
+import { Dropped } from "./dropped.js";
+import { AppField, checkName, Field } from "./forms.js";
 import { visible } from "./grid.js";
-import { Examples } from "./keys.js";
+import { Pending, useLoad } from "./loading.js";
 import {
-  ago, Badge, Button, bytes, count, counted, Empty, Field, go, Icon, link, linkTo, List, Page, Pending, prompt, report, Search,
+  ago, Badge, Button, bytes, count, counted, Empty, go, Icon, link, linkTo, List, moment, Page, report, Search,
   sentence, since, span, Stats, toast, usePage,
 } from "./ui.js";
 import { html, useMemo, useState } from "./vendor/core.js";
@@ -33,9 +38,17 @@ async function create() {
     title: "Create a database",
     verb: "Create",
     body: html`
-      ${viewer.operator && html`<${Field} label="Application" name="app" pattern="[a-z0-9\\-]+" required />`}
-      <${Field} label="Name" name="name" hint="Lower-case letters, digits, - and _" required />`,
-    submit: ({ app = viewer.app, name }) => database(app, name).post("create").then(() => ({ app, name })),
+      ${viewer.operator && html`<${AppField} />`}
+      <${Field} label="Name" name="name" hint="Lower-case letters, digits, - and _" check=${checkName} required />`,
+    async submit({ app = viewer.app, name }, intent) {
+      const db = new Database(app, name);
+      const { created } = await db.post("create");
+      if (!created && !intent.inDoubt) {
+        throw new Error(`${db.title} exists already, so nothing was created.`);
+      }
+      toast(created ? `${db.title} was created.` : `${db.title} exists now.`);
+      return db;
+    },
   });
   if (made) go(linkTo(made));
 }
@@ -53,8 +66,8 @@ export function Databases({ cluster }) {
 
   const sorts = (heading) => html`
     <button class="sort" aria-pressed=${order === heading} onClick=${() => setOrder(heading)}>${heading}<${Icon} name="ArrowDown" /></button>`;
-  const name = (one) => html`<a class="named" href=${linkTo(one)}><${Icon} name="Database" /><span>${viewer.operator && html`<i>${one.app}/</i>`}${one.name}</span></a>`;
-  const columns = !viewer.manages ? [["Database", name]] : [
+  const name = (one) => html`<a class="named" href=${linkTo(one)}><${Icon} name="Database" /><span>${viewer.operator && html`<i>${one.app}/</i>`}${one.name}${one.expires_at && html` <small>until ${moment(one.expires_at)}</small>`}</span></a>`;
+  const columns = !viewer.manages ? [["Database", name, "fill"]] : [
     [sorts("Database"), name, "fill"],
     [sorts("State"), (one) => html`<${State} of=${one} />`],
     ["Replicas", (one) => `${one.replicas} of ${one.replication_factor}`, "number wide"],
@@ -90,7 +103,7 @@ export function Databases({ cluster }) {
             : sorted.length
               ? html`<${Empty} icon="Search" title="No database matches" />`
               : html`<${Empty} icon="Database" title="No databases yet" action=${html`
-                  <div class="examples"><${Examples} db=${database(viewer.app || "myapp", "first")} cluster=${cluster} creates /></div>`}>
+                  <div class="examples"><${Examples} db=${new Database(viewer.app || "myapp", "first")} cluster=${cluster} creates /></div>`}>
                   The first write creates a database. Set <code>TORPOR_KEY</code> to an application's API key, and run one of these.
                 <//>`}
         </div>`}
@@ -98,28 +111,8 @@ export function Databases({ cluster }) {
     <//>`;
 }
 
-function Dropped({ onChange }) {
-  const dropped = useLoad((signal) => admin.get("database/dropped", {}, signal), [], 10_000);
-  const [rows, pager] = usePage(dropped.data?.items.toSorted((a, b) => b.dropped - a.dropped) ?? [], 10);
-  const undrop = ({ app, name, incarnation }) => prompt({
-    title: `Bring back ${app}/${name}`,
-    verb: "Bring back",
-    body: html`<${Field} label="Under the name" name="into" defaultValue=${name} required />`,
-    submit: ({ into }) => admin.post("database/undrop", { app, name, incarnation, into: into === name ? "" : into }),
-  }).then((done) => done && (toast(done.detail), dropped.reload(), onChange()));
-  return rows.length > 0 && html`
-    <section class="card">
-      <div class="toolbar"><h2>Recently dropped</h2><span class="grow"></span>${pager}</div>
-      <${List} label="Dropped databases" rows=${rows} columns=${[
-        ["Database", (one) => `${one.app}/${one.name}`, "fill"],
-        ["Size", (one) => bytes(one.size), "number wide"],
-        ["Dropped", (one) => since(one.dropped), "number dim"],
-        ["", (one) => html`<${Button} icon="Undo2" onClick=${() => undrop(one)}>Bring back<//>`, "number"],
-      ]} />
-    </section>`;
-}
-
-export function Details({ db, id }) {
+export function Details({ db }) {
+  const { id } = db;
   // Requests include the incarnation id, so that no button acts on a later database of the same
   // name.
   const which = { app: db.app, name: db.name, incarnation: id };
@@ -139,7 +132,8 @@ export function Details({ db, id }) {
     danger: true,
     type: db.title,
     body: html`<p>The database's clients and tokens stop working. You can bring it back for as long as history is kept.</p>`,
-    submit: () => db.post("drop", { id }),
+    // Without the header that names the database, a repeated drop succeeds.
+    submit: () => new Database(db.app, db.name).post("drop", { id }),
   }).then((done) => done && (go(link("databases")), toast(`${db.title} is dropped.`)));
   const decisions = (it.members || [])
     .flatMap(({ name, decisions }) => decisions.map((one) => [name, ...one]))
@@ -161,7 +155,7 @@ export function Details({ db, id }) {
       ${it.members && html`
         <div class="card">
           <${List} label="Replicas" rows=${it.members.toSorted((a, b) => a.answers - b.answers)} columns=${[
-            ["Node", (one) => html`<span class="named"><${Icon} name="Server" />${one.name}${one.leader && html`<${Badge}>Leader<//>`}</span>`],
+            ["Node", (one) => html`<span class="named"><${Icon} name="Server" />${one.name}${one.leader && html`<${Badge}>Leader<//>`}</span>`, "name"],
             ["Replica", (one) => (one.answers ? `${one.lacking ? "incomplete" : one.state}${one.error && `: ${one.error}`}` : html`<${Badge} tone="bad">Does not respond<//>`), "fill"],
             ["Size", (one) => bytes(one.size || null), "number"],
             ["Wakes in 24 h", (one) => count(one.hourly.reduce((a, b) => a + b, 0)), "number wide"],
@@ -171,7 +165,7 @@ export function Details({ db, id }) {
         <div class="card">
           <${List} label="Decisions" rows=${decisions} columns=${[
             ["Recent decisions", ([, , what, why]) => html`<b>${sentence(what)}</b><small>${visible(why)}</small>`, "stacked fill"],
-            ["Node", ([node]) => node, "dim"],
+            ["Node", ([node]) => node, "dim name"],
             ["When", ([, seconds]) => ago(seconds), "number dim"],
           ]} />
         </div>`}

@@ -1,11 +1,14 @@
+// @ts-nocheck
 // The SQL editor: CodeMirror, with completion from the schema.
-import { useLoad, viewer } from "./api.js";
-import { Result, visible } from "./grid.js";
-import { Preview } from "./revert.js";
+import { Intent, viewer } from "./api.js";
+import { visible } from "./grid.js";
+import { Pending, useLoad } from "./loading.js";
+import { Outcome } from "./outcome.js";
 import { namesOf, quoted } from "./sql.js";
-import { Button, counted, Empty, Icon, Notice, Pending, sentence } from "./ui.js";
+import { Button, count, Icon } from "./ui.js";
 import { html, useEffect, useRef, useState } from "./vendor/core.js";
 
+const LISTED = 500;
 const RUN = /Mac/.test(navigator.platform) ? "⌘ ↵" : "Ctrl ↵";
 
 export function Editor({ db }) {
@@ -15,6 +18,7 @@ export function Editor({ db }) {
   const [editor, setEditor] = useState();
   const host = useRef();
   const running = useRef(false);
+  const lastRun = useRef({});
   const readOnly = db.at || viewer.scope === "read";
 
   async function run(sql, dry = false) {
@@ -26,14 +30,18 @@ export function Editor({ db }) {
       if (dry) {
         setOutcome({ preview: await db.preview(sql), began });
       } else {
-        const response = await db.run(sql);
-        const results = response.results ?? [response];
-        setOutcome({ results, began, ms: Math.round(performance.now() - began), asleep: response.asleep });
-        if (results.some((one) => "rows_affected" in one)) names.reload();
+        // A text that is run again after a lost response keeps its idempotency key.
+        if (lastRun.current.sql !== sql) {
+          lastRun.current = { sql, intent: new Intent() };
+        }
+        const response = await lastRun.current.intent.attempt(({ key }) => db.run(sql, null, key));
+        setOutcome({ response, sql, began, ms: Math.round(performance.now() - began) });
       }
     } catch (error) {
       setOutcome({ error, dry });
     }
+    // Even a script that has failed may have changed the schema.
+    names.reload();
     running.current = false;
   }
   useEffect(() => {
@@ -49,7 +57,8 @@ export function Editor({ db }) {
       <aside class="pane wide" aria-label="Schema">
         <h1>SQL editor</h1>
         <div class="entries">
-          ${[...(names.data ?? [])].slice(0, 500).map(([table, columns]) => html`<${Outline} key=${table} table=${table} columns=${columns} />`)}
+          ${[...(names.data ?? [])].slice(0, LISTED).map(([table, columns]) => html`<${Outline} key=${table} table=${table} columns=${columns} />`)}
+          ${names.data?.size > LISTED && html`<small>and ${count(names.data.size - LISTED)} more</small>`}
           <${Pending} of=${names} />
         </div>
       </aside>
@@ -70,38 +79,9 @@ function Outline({ table, columns }) {
   const [open, setOpen] = useState(false);
   return html`
     <details onToggle=${(event) => setOpen(event.target.open)}>
-      <summary><${Icon} name="ChevronRight" /><span>${visible(table)}</span></summary>
+      <summary title=${visible(table)}><${Icon} name="ChevronRight" /><span>${visible(table)}</span></summary>
       ${open && columns.map(([name, type]) => html`<p><span>${visible(name)}</span><small>${visible(type)}</small></p>`)}
     </details>`;
-}
-
-function Outcome({ running, error, dry, preview, results, ms, asleep, file }) {
-  const [chosen, choose] = useState((results?.length ?? 0) - 1);
-  const result = results?.[chosen];
-  const columns = (result?.columns ?? []).map((name, at) => ({ name, type: result.types[at] }));
-  if (running) return html`<p class="pending" role="status">Running…</p>`;
-  if (error) {
-    // A script is not atomic, so the statements before the one that failed have taken effect.
-    const later = +/^statement (\d+): /.exec(error.message)?.[1] > 1;
-    const effect = dry ? "This was a dry run, so nothing was changed." : error.unknown ? "A write may have taken effect." : later && "The statements before it have run. Their writes stay, unless a transaction was open.";
-    return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${effect && html`<p>${effect}</p>`}<//></div>`;
-  }
-  if (preview) return html`<${Preview} ...${preview} />`;
-  if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">If text is selected, only that text runs. A read does not wake the database.<//>`;
-  const summary = [
-    columns.length > 0 && counted(result.rows.length, "row"),
-    "rows_affected" in result && `${counted(result.rows_affected.value, "row")} changed`,
-    `${ms} ms`,
-    asleep && "read without waking",
-  ];
-  return html`
-    <${Result} key=${chosen} columns=${columns} rows=${result.rows ?? []} file=${file}>
-      ${results.length > 1 && html`
-        <select aria-label="Statement" value=${chosen} onChange=${(event) => choose(+event.target.value)}>
-          ${results.map((_, at) => html`<option value=${at}>Statement ${at + 1} of ${results.length}</option>`)}
-        </select>`}
-      <span class="done" id="summary" role="status"><${Icon} name="Check" />${summary.filter(Boolean).join(" · ")}</span>
-    <//>`;
 }
 
 /**

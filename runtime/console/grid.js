@@ -1,10 +1,10 @@
+// @ts-nocheck
 // The grid that shows the rows of a table or of a statement's result, and the dialog that shows one
 // row in full.
-import { cell, csv, literal, PREVIEW } from "./sql.js";
-import { Button, bytes, Copy, count, download, Failure, Icon, modal, usePage } from "./ui.js";
+import { modal } from "./dialogs.js";
+import { cell, PREVIEW, WHOLE } from "./sql.js";
+import { Button, bytes, Copy, count, Failure, Icon, usePage } from "./ui.js";
 import { html, useLayoutEffect, useRef, useState } from "./vendor/core.js";
-
-const SHOWN = 1 << 18; // The row dialog shows at most this many bytes of one value.
 
 /**
  * Returns the number of rows on a page. A very wide table gets fewer rows, because too many cells
@@ -24,7 +24,11 @@ export function visible(text, lines = false) {
   });
 }
 
-/** Returns the shortened form in which a grid shows a cell. */
+/**
+ * Returns the shortened form in which a grid shows a cell.
+ * @param {import("./values.js").Cell & {readable?: any}} cell
+ * @returns {unknown}
+ */
 export function brief({ type, text, size, cut, readable }) {
   if (readable) return html`<small>${readable.type}</small> ${brief(readable)}`;
   if (type === "blob") return html`<small>${bytes(size)}</small> ${text.slice(0, 24)}${text.length > 24 && "…"}`;
@@ -35,8 +39,8 @@ export function brief({ type, text, size, cut, readable }) {
 /**
  * A grid of rows, which is a single stop for the Tab key. The arrow keys move between cells, and
  * Enter sorts by a heading or opens a row.
- * `columns` are {name, type, key, refers}, and `rows` are arrays of cells (see sql.js).
- * `follow(column, value)` returns the address of the row to which a foreign key refers.
+ * `columns` are {name, type, key}, and `rows` are arrays of cells (see values.js).
+ * `follow(row, column)` returns a {table, href} for each row that a value refers to.
  * `more(row, column, bytes)` resolves to a longer version of a truncated cell.
  * `actions(row, close)` returns the buttons for the dialog of an open row.
  */
@@ -58,7 +62,7 @@ export function Grid({ label, columns, rows, offset, busy, sort, descending, onS
       <section>
         <header><h2>${title}</h2><${Button} kind="quiet" icon="X" label="Close" onClick=${() => close()} /></header>
         <dl>${columns.map((one, at) => html`
-          <${Value} column=${one} first=${rows[row][at]} chosen=${at === column} follow=${follow} more=${(most) => more(row, at, most)} />`)}
+          <${Value} column=${one} first=${rows[row][at]} chosen=${at === column} links=${follow?.(row, at) ?? []} more=${(most) => more(row, at, most)} />`)}
         </dl>
         ${actions && html`<footer>${actions(row, close)}</footer>`}
       </section>`);
@@ -108,10 +112,9 @@ export function Grid({ label, columns, rows, offset, busy, sort, descending, onS
 }
 
 /**
- * Shows the rows of a response page by page, below a toolbar that begins with `children`. `file` is
- * the name of the CSV download, without its extension.
+ * Shows the rows of a response page by page, below a toolbar that begins with `children`.
  */
-export function Result({ columns, rows: all, file, children }) {
+export function Result({ columns, rows: all, onDownload, children }) {
   const [rows, pager, offset] = usePage(all, pageSize(columns));
   return html`
     <div class="toolbar">
@@ -119,30 +122,29 @@ export function Result({ columns, rows: all, file, children }) {
       <span class="grow"></span>
       ${all.length > pageSize(columns) && pager}
       ${columns.length > 0 && html`
-        <${Button} icon="Download" label="Download as CSV" onClick=${() => download(`${file}.csv`, csv(columns.map((one) => one.name), all))} />`}
+        <${Button} icon="Download" label="Download as CSV" onClick=${onDownload} />`}
     </div>
     ${columns.length > 0 && html`
       <${Grid} label="Result" columns=${columns} offset=${offset} rows=${rows.map((row) => row.map((value) => cell(value, PREVIEW)))}
         more=${async (row, column, most) => cell(rows[row][column], most)} />`}`;
 }
 
-function Value({ column, first, chosen, follow, more }) {
+function Value({ column, first, chosen, links, more }) {
   const [{ cell, error, loaded }, set] = useState({ cell: first });
   const shown = cell.readable ?? cell;
-  const load = () => more(SHOWN).then((cell) => set({ cell, loaded: true }), (error) => set({ cell, error }));
+  const load = () => more(WHOLE).then((cell) => set({ cell, loaded: true }), (error) => set({ cell, error }));
   const element = useRef();
   useLayoutEffect(() => {
     if (chosen) queueMicrotask(() => element.current.scrollIntoView({ block: "nearest" }));
     if (chosen && shown.cut) load();
   }, []);
-  const text = shown.type === "blob" ? shown.text : visible(shown.text.slice(0, SHOWN), true);
-  const partial = shown.cut || (shown.type !== "blob" && shown.text.length > SHOWN);
+  const text = shown.type === "blob" ? shown.text : visible(shown.text.slice(0, WHOLE), true);
+  const partial = shown.cut || (shown.type !== "blob" && shown.text.length > WHOLE);
   return html`
     <div ref=${element} class=${chosen ? "chosen" : ""}>
       <dt>
         <b>${visible(column.name)}</b><small>${shown.type}${cell.size !== undefined && ` · ${bytes(cell.size)}`}</small>
-        ${column.refers && !partial && !cell.cut && cell.type !== "null" && html`
-          <${Button} kind="quiet" icon="ArrowRight" href=${follow(column, literal(cell))}>${visible(column.refers.table)}<//>`}
+        ${links.map(({ table, href }) => html`<${Button} kind="quiet" icon="ArrowRight" href=${href}>${visible(table)}<//>`)}
         ${shown.cut && !loaded && html`<${Button} kind="quiet" onClick=${load}>Show more<//>`}
         ${!shown.cut && cell.type !== "null" && html`<${Copy} text=${shown.text} label="Copy the value" />`}
       </dt>

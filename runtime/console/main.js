@@ -1,16 +1,21 @@
+// @ts-nocheck
 // The web console (R67): sign-in, navigation, and which page an address shows. Start reading here.
 // These files are served as they are. Only vendor/ is built, by `make console-libraries`.
 import { Across } from "./across.js";
-import { admin, allDatabases, database, signedIn, signIn, signOut, useLoad, viewer } from "./api.js";
+import { admin, allDatabases, Database, signedIn, signIn, signOut, takeSignOutReason, viewer } from "./api.js";
+import { Connect } from "./connect.js";
 import { Databases, Details } from "./databases.js";
+import { modal } from "./dialogs.js";
 import { Editor } from "./editor.js";
+import { Field } from "./forms.js";
 import { History } from "./history.js";
-import { Connect, Keys } from "./keys.js";
+import { Keys } from "./keys.js";
+import { Pending, useLoad } from "./loading.js";
 import { Migrations } from "./migrations.js";
 import { Nodes, verdict } from "./nodes.js";
 import { Tables } from "./tables.js";
 import { Top } from "./top.js";
-import { Badge, Button, Empty, Failure, Field, go, Icon, link, linkTo, modal, Notice, Pending } from "./ui.js";
+import { Badge, Button, count, Empty, Failure, go, Icon, link, linkTo, moment, Notice } from "./ui.js";
 import { html, render, useEffect, useErrorBoundary, useRef, useState } from "./vendor/core.js";
 
 // Each page is [address, title, icon, component, the flag of `viewer` that it requires, if any].
@@ -36,7 +41,7 @@ function route() {
   const [, path, search] = location.hash.match(/^#?\/?([^?]*)\??(.*)$/s);
   const query = Object.fromEntries(new URLSearchParams(search));
   const [, app, name, page] = path.match(/^db\/([\w-]+)\/([\w-]+)\/(\w+)$/) ?? [];
-  const db = app && database(app, name, query.at);
+  const db = app && new Database(app, name, query.at);
   return { db, query, page: allowed(db ? OF_DATABASE : PAGES).find(([id]) => id === (page ?? (path || "databases"))) };
 }
 
@@ -44,9 +49,12 @@ function Shell() {
   const [{ db, query, page }, setRoute] = useState(route);
   const [menu, setMenu] = useState(false);
   const main = useRef();
-  const cluster = useLoad(async (signal) => viewer.operator && admin.get("status", {}, signal), [], 3000);
+  const cluster = useLoad((signal) => admin.get(viewer.operator ? "status" : "whoami", {}, signal), [], 3000);
   useEffect(() => {
-    onhashchange = () => (location.hash.startsWith("#key=") ? location.reload() : (setRoute(route()), setMenu(false)));
+    onhashchange = () => {
+      setRoute(route());
+      setMenu(false);
+    };
     onkeydown = (event) => {
       if (event.key === "Escape") setMenu(false);
       if (event.key !== "k" || !(event.ctrlKey || event.metaKey) || document.querySelector("dialog")) return;
@@ -77,7 +85,7 @@ function Shell() {
           <kbd>${/Mac/.test(navigator.platform) ? "⌘" : "Ctrl"} K</kbd>
         </button>
         ${db && html`<${State} key=${db.title} db=${db} />`}
-        ${health && html`<a class="health" href=${link("nodes")}><${Badge} tone=${health.tone}>${health.short}<//></a>`}
+        ${health && html`<a class="health" href=${viewer.operator ? link("nodes") : undefined}><${Badge} tone=${health.tone}>${health.short}<//></a>`}
       </header>
       <nav class="side" aria-label="Pages">
         <h2>${viewer.operator ? "Cluster" : viewer.app}</h2>
@@ -91,7 +99,7 @@ function Shell() {
       </nav>
       <main ref=${main} tabindex="-1">
         ${health?.alarm && page?.[0] !== "nodes" && html`
-          <${Notice} tone="bad" action=${html`<${Button} href=${link("nodes")}>Show nodes<//>`}>${health.alarm}<//>`}
+          <${Notice} tone="bad" action=${viewer.operator && html`<${Button} href=${link("nodes")}>Show nodes<//>`}>${health.alarm}<//>`}
         ${db?.at && html`
           <${Notice} tone="calm" action=${html`<${Button} href=${linkTo(db, page?.[0], { table: query.table })}>Back to now<//>`}>
             This is the past, at <b>${db.at}</b>. It is read-only.
@@ -103,22 +111,26 @@ function Shell() {
 }
 
 /**
- * Shows the current page. A database's page is shown only once the database is known to exist,
- * because a write from that page would otherwise create it.
+ * Shows the current page. A database's page gets that database's id, so that no request of the page
+ * creates it again, or reaches a later one of the same name.
  */
 function Content({ page, db, ...rest }) {
   const [error] = useErrorBoundary((error) => reportError(error));
-  const found = useLoad(async (signal) => !db || db.get("info", {}, signal), []);
+  const found = useLoad(async (signal) => !db || db.get("info", {}, { signal }), []);
   if (error) return html`<div class="page"><${Failure} error=${error} /></div>`;
   if (!page) return html`<${Empty} icon="Search" title="No such page">It does not exist, or this key may not see it.<//>`;
   if (db && !found.data) return html`<div class="page"><${Pending} of=${found} /></div>`;
-  return html`<${page[3]} db=${db} id=${found.data?.id} ...${rest} />`;
+  return html`<${page[3]} db=${db && new Database(db.app, db.name, db.at, found.data.id)} ...${rest} />`;
 }
 
 function State({ db }) {
-  const { data, error } = useLoad((signal) => db.get("info", {}, signal), [], 2000);
-  return data && !error && html`
-    <span id="state"><${Badge} tone=${data.hibernating ? "calm" : "good"}>${data.hibernating ? "Hibernating" : "Awake"}<//></span>`;
+  const { data, error, oldSince } = useLoad((signal) => db.get("info", {}, { signal }), [], 2000);
+  if (data && error?.type === "no-such-database") {
+    return html`<span id="state"><${Badge} tone="bad">Dropped<//></span>`;
+  }
+  return data && !oldSince && html`
+    <span id="state"><${Badge} tone=${data.hibernating ? "calm" : "good"}>${data.hibernating ? "Hibernating" : "Awake"}<//></span>
+    ${data.expires_at && html`<span id="expiry"><${Badge} tone="warn">Expires on ${moment(data.expires_at)}<//></span>`}`;
 }
 
 function Theme() {
@@ -142,10 +154,8 @@ function Finder({ close }) {
   const all = useLoad(allDatabases, []);
   const [[text, index], set] = useState(["", 0]);
   const title = (one) => `${one.app}/${one.name}`;
-  const found = (all.data ?? [])
-    .filter((one) => title(one).includes(text.trim().toLowerCase()))
-    .sort((a, b) => title(a).length - title(b).length)
-    .slice(0, 8);
+  const matching = (all.data ?? []).filter((one) => title(one).includes(text.trim().toLowerCase()));
+  const found = matching.sort((a, b) => title(a).length - title(b).length).slice(0, 8);
   function key(event) {
     const step = { ArrowDown: 1, ArrowUp: found.length - 1 }[event.key];
     if (step !== undefined && found.length) set([text, (index + step) % found.length]);
@@ -164,6 +174,7 @@ function Finder({ close }) {
           <${Icon} name="Database" /><span><i>${one.app}/</i>${one.name}</span>
         </li>`)}
     </ul>
+    ${matching.length > found.length && html`<small>Type more of the name to see the other ${count(matching.length - found.length)}.</small>`}
     ${!found.length && html`<p class="pending">${all.error?.message ?? (all.loading ? "Loading…" : "No database matches.")}</p>`}`;
 }
 
@@ -191,12 +202,17 @@ function SignIn({ reason }) {
 const show = (Root, props) => render(html`<${Root} ...${props} />`, document.getElementById("root"));
 
 document.documentElement.dataset.theme = localStorage.getItem("torpor.theme") ?? "";
+// A sign-in link that is pasted into this tab changes only the address's fragment.
+addEventListener("hashchange", () => {
+  if (location.hash.startsWith("#key=")) {
+    location.reload();
+  }
+});
 const given = location.hash.match(/^#key=(.+)$/)?.[1];
 if (given) history.replaceState(null, "", location.pathname);
 if (given || signedIn()) {
   signIn(given).then(() => show(Shell), (reason) => show(SignIn, { reason }));
 } else {
-  const message = sessionStorage.getItem("torpor.reason");
-  sessionStorage.clear();
+  const message = takeSignOutReason();
   show(SignIn, { reason: message && { message } });
 }

@@ -1,10 +1,38 @@
 // The page "Migrations": shows how far the rollout of each migration set has come.
-import { admin, useLoad } from "./api.js";
+import { admin } from "./api.js";
+import { prompt } from "./dialogs.js";
+import { Checkbox } from "./forms.js";
 import { visible } from "./grid.js";
-import { Badge, Button, count, counted, Empty, linkTo, List, Page, Pending, prompt, report, sentence, toast, usePage } from "./ui.js";
-import { html } from "./vendor/core.js";
+import { Pending, useLoad } from "./loading.js";
+import {
+  Badge,
+  Button,
+  count,
+  counted,
+  Empty,
+  linkTo,
+  List,
+  Page,
+  Pager,
+  report,
+  sentence,
+  toast,
+  usePage,
+} from "./ui.js";
+import { html, useState } from "./vendor/core.js";
 
-const LISTED = 100; // The maximum number of failures that a response lists.
+/**
+ * An item of `migration/list`, which the HTTP API describes.
+ * @typedef {{database: string, error: string}} Failure
+ * @typedef {{app: string, match: string, push: string, state: keyof typeof STATES, detail: string,
+ *   migrations: string[], first: number, previous: number, databases: number, current: number,
+ *   unknown: number, failed: number, failures: Failure[],
+ *   schemas: {number: number, databases: number}[]}} MigrationSet
+ * @typedef {{set: MigrationSet, onChange: () => void}} SetProps
+ */
+
+const POLL_MS = 2000;
+const PAGE = 10;
 const STATES = {
   rolling: ["Rolling out", "calm"],
   paused: ["Paused", "warn"],
@@ -14,69 +42,193 @@ const STATES = {
 };
 
 export function Migrations() {
-  const sets = useLoad((signal) => admin.get("migration/list", {}, signal), [], 2000);
+  const listing = useLoad((signal) => admin.get("migration/list", {}, signal), [], POLL_MS);
+  /** @type {MigrationSet[] | undefined} */
+  const sets = listing.data?.items;
   return html`
     <${Page} title="Migrations" about="Each tenant's schema. A hibernating database migrates when it is next used.">
-      <${Pending} of=${sets} />
-      ${sets.data?.items.map((set) => html`<${Rollout} key=${`${set.app}/${set.match}`} set=${set} onChange=${sets.reload} />`)}
-      ${sets.data?.items.length === 0 && html`
+      <${Pending} of=${listing} />
+      ${sets?.map((set) => html`<${Rollout} key=${titleOf(set)} set=${set} onChange=${listing.reload} />`)}
+      ${
+        sets?.length === 0 &&
+        html`
         <div class="card">
-          <${Empty} icon="Layers" title="No migrations yet">Push a folder of them: <code>torpor migrate push DIR --match 'shop/t-*'</code><//>
-        </div>`}
+          <${Empty} icon="Layers" title="No migrations yet">Push a folder of them with <code>torpor migrate push</code>.<//>
+        </div>`
+      }
     <//>`;
 }
 
+/** @param {MigrationSet} set */
+function titleOf({ app, match }) {
+  return `${app}/${match}`;
+}
+
+/** @param {SetProps} props */
 function Rollout({ set, onChange }) {
-  const { app, match, state, migrations, databases, current, failures } = set;
-  const [verdict, tone] = state === "done" && failures.length ? ["Done, with failures", "warn"] : STATES[state];
-  const title = `${app}/${match}`;
-  const order = (verb) => report(admin.post(`migration/${verb}`, { app, match })).then(onChange);
-  const undo = () => prompt({
-    title: `Undo the last push to ${title}`,
+  let [verdict, tone] = STATES[set.state];
+  if (set.failed && (set.state === "done" || set.state === "undone")) {
+    verdict += ", with failures";
+    tone = "warn";
+  }
+  return html`
+    <section class="card rollout" aria-label=${titleOf(set)}>
+      <div class="setting">
+        <div>
+          <h2 class="row"><code>${titleOf(set)}</code><${Badge} tone=${tone}>${verdict}<//></h2>
+          <p>${sentence(set.detail)}</p>
+        </div>
+        <${Actions} set=${set} onChange=${onChange} />
+      </div>
+      <${Progress} set=${set} />
+      ${set.failed > 0 && html`<${Failures} key=${set.push + set.state} set=${set} />`}
+      <${Applied} set=${set} />
+    </section>`;
+}
+
+/**
+ * Opens the dialog that undoes the push that `set` shows. The gateway rejects the request if another
+ * push has landed meanwhile.
+ * @param {MigrationSet} set
+ */
+function undo(set) {
+  const { app, match, push } = set;
+  const names = set.migrations.slice(Math.max(0, set.previous + 1 - set.first));
+  const isRepeated = set.state === "undone";
+  return prompt({
+    title: `Undo the push to ${titleOf(set)}`,
     verb: "Undo",
     danger: true,
-    type: title,
-    body: html`<p>Each database that this push has migrated is restored to its state just before the migration, unless it has been written to since.</p>`,
-    submit: () => admin.post("migration/undo", { app, match }),
-  }).then((done) => done && (toast(done.detail), onChange()));
-  const parts = [
-    ["good", "up to date", current],
-    ["bad", failures.length < LISTED ? "failed" : "or more failed", failures.length],
-    ["plain", "remaining", databases - current - failures.length],
-  ].filter(([, , n]) => n);
-  const [failed, pager] = usePage(failures, 10);
-  const having = (number) => set.schemas.reduce((total, one) => total + (one.number >= number ? one.databases : 0), 0);
-  const newest = migrations.map((name, at) => [at + set.first, name]).reverse().slice(0, 10);
+    type: titleOf(set),
+    body: html`
+      ${
+        isRepeated
+          ? html`<p>The push is withdrawn, but is still applied to ${counted(set.failed, "database")}. This tries again to restore those.</p>`
+          : html`
+          <p>This withdraws ${counted(names.length, "migration")}, and restores each database that has them to its state just before.</p>
+          <div class="code"><pre>${visible(names.join("\n"), true)}</pre></div>`
+      }
+      <${Checkbox} name="force">Also restore the databases that were written to since. <b>That discards those writes.</b><//>`,
+    async submit({ force }, intent) {
+      const body = { app, match, push, force: !!force };
+      const done = await admin.post("migration/undo", body, intent.key);
+      toast(done.detail);
+    },
+  });
+}
+
+/** @param {SetProps} props */
+function Actions({ set, onChange }) {
+  const { app, match, push, state, failed } = set;
+
+  /** @param {string} verb */
+  async function order(verb, more = {}) {
+    await report(admin.post(`migration/${verb}`, { app, match, push, ...more }));
+    onChange();
+  }
+
+  async function undoClicked() {
+    await undo(set);
+    onChange();
+  }
+
+  const canResume = state === "paused" || (state === "done" && failed > 0);
   return html`
-    <section class="card rollout" aria-label=${title}>
-      <div class="setting">
-        <div><h2 class="row"><code>${title}</code><${Badge} tone=${tone}>${verdict}<//></h2><p>${sentence(set.detail)}</p></div>
-        <div class="row">
-          ${!state.startsWith("undo") && html`<${Button} icon="Undo2" onClick=${undo}>Undo<//>`}
-          ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}
-          ${state === "paused" && html`<${Button} kind="primary" icon="Play" onClick=${() => order("resume")}>Resume<//>`}
-        </div>
+    <div class="row">
+      ${!state.startsWith("undo") && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo<//>`}
+      ${state === "undone" && failed > 0 && html`<${Button} kind="primary" icon="Undo2" onClick=${undoClicked}>Finish the undo<//>`}
+      ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}
+      ${state === "paused" && failed > 0 && html`<${Button} onClick=${() => order("resume", { force: true })}>Resume past failures<//>`}
+      ${canResume && html`<${Button} kind="primary" icon="Play" onClick=${() => order("resume")}>Resume<//>`}
+    </div>`;
+}
+
+/** @param {{set: MigrationSet}} props */
+function Progress({ set: { databases, current, failed, unknown } }) {
+  const parts = [
+    { tone: "good", text: "up to date", number: current },
+    { tone: "bad", text: "failed", number: failed },
+    { tone: "plain", text: "remaining", number: databases - current - failed },
+  ].filter(({ number }) => number > 0);
+  return html`
+    <div class="progress">
+      <p><b>${count(current)}</b> of ${counted(databases, "database")}</p>
+      <div role="progressbar" aria-label="Databases that are up to date" aria-valuemax=${databases} aria-valuenow=${current}>
+        ${parts.map(({ tone, number }) => html`<i class=${tone} style=${{ flexGrow: number }}></i>`)}
       </div>
-      <div class="progress">
-        <p><b>${count(current)}</b> of ${counted(databases, "database")}</p>
-        <div role="progressbar" aria-label="Databases that are up to date" aria-valuemax=${databases} aria-valuenow=${current}>
-          ${parts.map(([tone, , n]) => html`<i class=${tone} style=${{ flexGrow: n }}></i>`)}
-        </div>
-        <div class="row">
-          ${parts.map(([tone, text, n]) => html`<${Badge} tone=${tone}>${count(n)} ${text}<//>`)}
-          ${set.unknown > 0 && html`<small>${count(set.unknown)} could not be read just now</small>`}
-        </div>
+      <div class="row">
+        ${parts.map(({ tone, text, number }) => html`<${Badge} tone=${tone}>${count(number)} ${text}<//>`)}
+        ${unknown > 0 && html`<small>${count(unknown)} could not be read just now</small>`}
       </div>
-      ${failures.length > 0 && html`
-        <${List} label="Failures" rows=${failed} columns=${[
-          ["Failed", ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`],
-          ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
-        ]} />`}
-      ${failed.length < failures.length && html`<div class="toolbar"><span class="grow"></span>${pager}</div>`}
-      <${List} label="Migrations" rows=${newest} columns=${[
-        ["#", ([number]) => number, "dim"],
-        [migrations.length > newest.length ? `The newest ${newest.length} migrations` : "Migration", ([, name]) => visible(name), "mono fill"],
-        ["Applied to", ([number]) => `${count(having(number))} of ${count(databases)}`, "number"],
-      ]} />
-    </section>`;
+    </div>`;
+}
+
+/** @param {{set: MigrationSet}} props */
+function Failures({ set }) {
+  const { app, match } = set;
+  // Each page after the first begins after the last database of the page before it.
+  const [cursors, setCursors] = useState(/** @type {string[]} */ ([]));
+  const cursor = cursors.at(-1);
+  const later = useLoad(
+    async (signal) => (cursor ? admin.get("migration/list", { app, match, cursor }, signal) : {}),
+    [cursor],
+    POLL_MS,
+  );
+  /** @type {Failure[]} */
+  const failures = cursor ? (later.data?.items?.[0]?.failures ?? []) : set.failures;
+  const rows = failures.slice(0, PAGE);
+  const offset = PAGE * cursors.length;
+
+  /** @param {number} next */
+  function turn(next) {
+    setCursors(next > offset ? [...cursors, rows[PAGE - 1].database] : cursors.slice(0, -1));
+  }
+
+  /** @type {[string, (failure: Failure) => unknown, string][]} */
+  const columns = [
+    [
+      "Failed",
+      ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`,
+      "name",
+    ],
+    ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
+  ];
+  return html`
+    ${cursor && html`<${Pending} of=${later} />`}
+    <${List} label="Failures" rows=${rows} columns=${columns} />
+    ${
+      (set.failed > PAGE || cursor) &&
+      html`
+      <div class="toolbar below">
+        <span class="grow"></span>
+        <${Pager} offset=${offset} shown=${rows.length} size=${PAGE} total=${count(set.failed)}
+          more=${!later.loading && failures.length > PAGE} onPage=${turn} />
+      </div>`
+    }`;
+}
+
+/**
+ * Lists the migrations of a set, newest first.
+ * @param {{set: MigrationSet}} props
+ */
+function Applied({ set }) {
+  const numbered = set.migrations.map((name, index) => ({ name, number: set.first + index }));
+  const [rows, pager] = usePage(numbered.reverse(), PAGE);
+
+  /** @param {{number: number}} migration */
+  function appliedTo({ number }) {
+    const schemas = set.schemas.filter((schema) => schema.number >= number);
+    const having = schemas.reduce((total, schema) => total + schema.databases, 0);
+    return `${count(having)} of ${count(set.databases)}`;
+  }
+
+  /** @type {[string, (migration: {name: string, number: number}) => unknown, string][]} */
+  const columns = [
+    ["#", ({ number }) => number, "dim"],
+    ["Migration", ({ name }) => visible(name), "mono fill"],
+    ["Applied to", appliedTo, "number"],
+  ];
+  return html`
+    <${List} label="Migrations" rows=${rows} columns=${columns} />
+    ${numbered.length > PAGE && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}`;
 }

@@ -1,6 +1,10 @@
+// @ts-nocheck
 // The page "Nodes": lists the cluster's nodes and problems, worst first.
-import { admin, useLoad } from "./api.js";
-import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, Pending, prompt, report, since, span, Stats, toast } from "./ui.js";
+import { admin } from "./api.js";
+import { prompt } from "./dialogs.js";
+import { Checkbox } from "./forms.js";
+import { Pending, useLoad } from "./loading.js";
+import { ago, Badge, Button, bytes, count, counted, Icon, List, Notice, Page, report, since, span, Stats, toast } from "./ui.js";
 import { html } from "./vendor/core.js";
 
 const reported = (kind) => (node, problems) => problems.some((one) => one.kind === kind && one.node === node.name);
@@ -14,12 +18,21 @@ const STATES = [
 ];
 
 /**
- * Summarizes the cluster's status, a result of `useLoad`, for the top bar. Returns {tone, short},
- * plus the text `alarm` if every page must show a warning, or null if there is no status.
+ * Summarizes the cluster's status, a result of `useLoad`, for the top bar. Unless the viewer is an
+ * operator, that is the response of `whoami`. Returns {tone, short}, plus the text `alarm` if every
+ * page must show a warning, or null if there is nothing to say.
  */
-export function verdict({ data, error }) {
+export function verdict({ data, error, oldSince }) {
   if (error) return { tone: "bad", short: "No status", alarm: `What you see may be out of date. ${error.message}` };
-  if (!data) return null;
+  if (oldSince) {
+    return { tone: "warn", short: "No status", alarm: "What you see may be out of date. The gateway responds slowly." };
+  }
+  if (data?.nodes_down) {
+    const nodes = counted(data.nodes_down, "node");
+    const alarm = `The cluster has ${nodes} down or unhealthy. An operator can see which.`;
+    return { tone: "bad", short: `${nodes} down`, alarm };
+  }
+  if (!data?.peers) return null;
   const down = data.peers.filter((node) => !node.live).map((node) => node.name);
   const problems = data.problems.filter((one) => one.severity !== "info");
   const critical = problems.find((one) => one.severity === "critical");
@@ -29,7 +42,7 @@ export function verdict({ data, error }) {
   }
   const unhealthy = data.peers.find((node) => node.unhealthy);
   if (unhealthy) return { tone: "bad", short: "Unhealthy node", alarm: `${unhealthy.name} is unhealthy: ${unhealthy.unhealthy_reason}` };
-  if (problems.length) return { tone: critical ? "bad" : "warn", short: counted(problems.length, "problem"), alarm: critical?.text };
+  if (problems.length) return { tone: critical ? "bad" : "warn", short: counted(problems.length, "problem"), alarm: critical?.summary };
   return { tone: "good", short: `${counted(data.peers.length, "node")} up` };
 }
 
@@ -75,6 +88,47 @@ function Backup({ cluster }) {
   ]} />`;
 }
 
+/** Returns the change that can be made to a node in its present state. */
+function changeFor(node) {
+  if (!node.live) {
+    const text = "Retire a node only if its machine will not come back. The node can never rejoin under its id, and its replicas are given up.";
+    return { verb: "Retire", text, path: "retire" };
+  }
+  if (node.decommissioning) {
+    const text = "It stays in the cluster, with the replicas that it still has.";
+    return { verb: "Keep", text, path: "decommission", undo: true };
+  }
+  const text = "Its replicas move to other nodes while it serves. Then you can stop and retire it.";
+  return { verb: "Decommission", text, path: "decommission" };
+}
+
+function change(node) {
+  const { verb, text, path, undo } = changeFor(node);
+  const retires = path === "retire";
+  return prompt({
+    title: `${verb} ${node.name}`,
+    verb,
+    danger: retires,
+    type: retires ? node.name : undefined,
+    body: html`
+      <p>${text}</p>
+      ${retires && html`<${Checkbox} name="force" value="lose-writes">Retire it even if no other node has some of its writes. <b>Those are lost.</b><//>`}`,
+    async submit({ force }, intent) {
+      const done = await admin.post(`node/${path}`, { peer: node.peer, undo, force }, intent.key);
+      toast(done.detail);
+    },
+  });
+}
+
+/** Shows a problem of the cluster. Its full text has commands, which are shown on request. */
+function Problem({ severity, summary, text }) {
+  return html`
+    <${Notice} tone=${{ critical: "bad", warning: "warn" }[severity]}>
+      ${summary}
+      ${text !== summary && html`<details><summary>What to do in a terminal</summary>${text}</details>`}
+    <//>`;
+}
+
 export function Nodes({ cluster }) {
   const usage = useLoad((signal) => admin.get("node/usage", {}, signal), [], 3000);
   if (!cluster.data) return html`<${Page} title="Nodes"><${Pending} of=${cluster} /><//>`;
@@ -83,21 +137,13 @@ export function Nodes({ cluster }) {
     .map((node) => ({ ...node, rank: STATES.findIndex(([, , is]) => is(node, problems)), uses: usage.data?.machines[node.peer] }))
     .sort((a, b) => a.rank - b.rank || a.name.localeCompare(b.name, "en", { numeric: true }));
 
-  const change = (node, verb, text, path, more, danger) => prompt({
-    title: `${verb} ${node.name}`,
-    verb,
-    danger,
-    type: danger && node.name,
-    body: html`<p>${text}</p>`,
-    submit: () => admin.post(`node/${path}`, { peer: node.peer, ...more }),
-  }).then((done) => done && (toast(done.detail), cluster.reload()));
+  async function clicked(node) {
+    await change(node);
+    cluster.reload();
+  }
   function action(node) {
-    const how = !node.live
-      ? ["Retire", "Retire a node only if its machine will not come back. The node can never rejoin under its id, and its replicas are given up.", "retire", {}, true]
-      : node.decommissioning
-        ? ["Keep", "It stays in the cluster, with the replicas that it still has.", "decommission", { undo: true }]
-        : ["Decommission", "Its replicas move to other nodes while it serves. Then you can stop and retire it.", "decommission"];
-    return html`<${Button} kind=${node.live ? "quiet" : ""} label=${`${how[0]} ${node.name}`} onClick=${() => change(node, ...how)}>${how[0]}<//>`;
+    const { verb } = changeFor(node);
+    return html`<${Button} kind=${node.live ? "quiet" : ""} label=${`${verb} ${node.name}`} onClick=${() => clicked(node)}>${verb}<//>`;
   }
   const state = (node) => html`
     <${Badge} tone=${STATES[node.rank][1]}>${STATES[node.rank][0]}<//>
@@ -106,22 +152,22 @@ export function Nodes({ cluster }) {
   return html`
     <${Page} title="Nodes" about="As ${name} sees them.">
       <${Pending} of=${cluster} />
+      ${!cluster.oldSince && (usage.error || usage.oldSince > 0) && html`<${Pending} of=${usage} />`}
       <div class="card">
         <${List} label="Nodes" rows=${nodes} id=${(node) => node.peer} columns=${[
-          ["Node", (node) => html`<b class="named"><${Icon} name="Server" />${node.name}</b>${node.zone && html`<small>zone ${node.zone}</small>`}`, "stacked"],
+          ["Node", (node) => html`<b class="named"><${Icon} name="Server" />${node.name}</b><small>${[node.version, node.zone && `zone ${node.zone}`].filter(Boolean).join(" · ")}</small>`, "stacked fill"],
           ["State", state, "stacked"],
-          ["Version", (node) => node.version || "–", "mono"],
           ["Replicas", (node) => count(node.databases), "number wide"],
           ["Awake", ({ uses }) => uses && html`<${Meter} part=${uses.awake} whole=${uses.most_awake}>${count(uses.awake)} of ${count(uses.most_awake)}<//>`, "stacked wide"],
           ["Leaders", (node) => (Number.isInteger(node.leaders) ? count(node.leaders) : "unknown"), "number wide"],
           ["Disk", ({ uses }) => uses && html`<${Meter} part=${uses.disk_size_bytes - uses.disk_free_bytes} whole=${uses.disk_size_bytes}>${bytes(uses.disk_free_bytes)} free<//>`, "stacked wide"],
-          ["Replicas' memory", ({ uses }) => uses && (uses.awake ? bytes(uses.rqlited_resident_memory_bytes) : "none awake"), "number wide"],
+          ["Replicas' memory", ({ uses }) => uses && (uses.awake ? bytes(uses.rqlited_resident_memory_bytes) : "none awake"), "number widest"],
           ["", action, "number"],
         ]} />
       </div>
       ${problems.length > 0 && html`
         <section class="problems" aria-label="Problems">
-          ${problems.map((one) => html`<${Notice} tone=${{ critical: "bad", warning: "warn" }[one.severity]}>${one.text}<//>`)}
+          ${problems.map((one) => html`<${Problem} ...${one} />`)}
         </section>`}
       <${Backup} cluster=${cluster} />
       ${usage.data && html`

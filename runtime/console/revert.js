@@ -1,109 +1,117 @@
-// Shows the rows that a write has changed or a dry run would change, and the dialog that reverts a
-// write.
-import { useLoad } from "./api.js";
-import { brief, visible } from "./grid.js";
-import { cell, PREVIEW } from "./sql.js";
-import { count, counted, List, Notice, prompt, sentence, usePage } from "./ui.js";
-import { html, useRef } from "./vendor/core.js";
-
-const SIGNS = [["inserted", "+", "good"], ["updated", "~", "warn"], ["deleted", "−", "bad"]];
-
-/** Shows how many rows a write has inserted, updated and deleted in each table. */
-export const Counts = ({ write }) => html`
-  <div class="counts">
-    ${Object.entries(write.tables ?? {}).map(([table, counts]) => html`
-      <span>${visible(table)}${SIGNS.map(([what, sign, tone]) => counts[what] > 0 && html` <b class=${tone} title=${what}>${sign}${count(counts[what])}</b>`)}</span>`)}
-    ${write.schema ? html`<i>schema</i>` : write.tables && !Object.keys(write.tables).length && html`<i>none</i>`}
-  </div>`;
+// The dialog that reviews one write, and reverts it.
+import { RequestError } from "./api.js";
+import { Changes, Counts, Preview } from "./changes.js";
+import { Form, modal } from "./dialogs.js";
+import { Pending, useLoad } from "./loading.js";
+import { count, counted, Notice, sentence, toast } from "./ui.js";
+import { html } from "./vendor/core.js";
 
 /**
- * Converts a number from a response that `parse` has decoded, where it is an object, to a plain
- * number.
+ * @import { Database, Intent } from "./api.js"
+ * @import { TableCounts } from "./changes.js"
+ * @typedef {{position: string, request: string, sql: string, tables: TableCounts}} Write
  */
-const number = (parsed) => +parsed.value;
 
 /**
- * Opens a dialog with the rows that a write has changed, and offers to revert it. `which` is
- * {position, request}, and `sql` is the text of the write's statements. Resolves to the counts
- * {rows, skipped} if the viewer has reverted the write.
+ * @param {Database} db
+ * @param {Write} write
  */
-export async function inspect(db, which, sql) {
-  const { changes, irreversible } = await db.writtenRows(which);
-  const unlisted = changes.some((one) => one.op === "reload");
-  // For a large write, a dry run would take about as long as the revert. So it is skipped, and only
-  // the revert itself reports the conflicts.
-  const trial = irreversible || unlisted ? {} : await db.revert({ ...which, dry_run: true, skip_conflicts: true }).catch((error) => ({ error }));
-  const obstacle = irreversible
-    ? `This write cannot be reverted, because ${irreversible}. To undo it with all later writes, restore the database to just before it.`
-    : trial.error && sentence(trial.error.message);
-  const skipped = trial.skipped ?? [];
-  return prompt({
-    title: `The write at ${which.position}`,
-    verb: trial.rows ? `Revert ${counted(number(trial.rows), "row")}` : "Revert",
-    large: true,
-    off: !!obstacle || (skipped.length > 0 && !number(trial.rows)),
-    body: html`
-      <div class="code"><pre>${sql}</pre></div>
-      ${!skipped.length && html`<${Changes} changes=${changes} />`}
-      ${obstacle
-        ? html`<${Notice} tone="warn">${obstacle}<//>`
-        : html`<p>A revert puts the rows back, and <b>keeps all later writes</b>. It is a write itself, so you can revert it too.</p>`}
-      ${skipped.length > 0 && html`
-        <${Notice} tone="warn">Later writes are in the way of ${counted(number(trial.skipped_rows), "row")}, which a revert leaves out.<//>
-        <${Changes} changes=${skipped} />`}
-      ${unlisted && !obstacle && html`
-        <label class="row"><input type="checkbox" name="skip" /><span>Leave out the rows that later writes are in the way of</span></label>
-        <${Progress} db=${db} />`}`,
-    submit: ({ skip }) => db.revert({ ...which, skip_conflicts: !!skip || skipped.length > 0 }).then(async (done) => {
-      if (skip && done.skipped.length) {
-        await prompt({ title: `${counted(number(done.skipped_rows), "row")} left out`, verb: "Done", large: true, body: html`<${Changes} changes=${done.skipped} />`, submit() {} });
-      }
-      return { rows: number(done.rows), skipped: number(done.skipped_rows) };
-    }),
+export function review(db, write) {
+  const title = `The write at ${write.position}`;
+  return modal(title, "form large", (close) => {
+    return html`<${Review} db=${db} write=${write} title=${title} close=${close} />`;
   });
 }
 
 /**
- * Shows the current step of a revert, which it polls while the surrounding form is being submitted.
+ * Resolves to {trial}, which is the response of a dry run of the revert. If the write cannot be
+ * reverted, it resolves to {obstacle, changes} instead.
+ * @param {Database} db
+ * @param {Write} write
+ * @param {AbortSignal} signal
+ */
+async function examine(db, { position, request }, signal) {
+  const options = { exact: true, signal };
+  const { changes, irreversible } = await db.get("history-rows", { position, request }, options);
+  if (irreversible) {
+    const advice = "To undo it with all later writes, restore the database to just before it.";
+    return {
+      changes,
+      obstacle: `This write cannot be reverted, because ${irreversible}. ${advice}`,
+    };
+  }
+  try {
+    const body = { position, request, dry_run: true, skip_conflicts: true };
+    return { trial: await db.post("revert", body, options) };
+  } catch (error) {
+    if (error instanceof RequestError && !error.temporary) {
+      return { changes, obstacle: sentence(error.message) };
+    }
+    throw error;
+  }
+}
+
+/** @param {{db: Database, write: Write, title: string, close: () => void}} props */
+function Review({ db, write, title, close }) {
+  const examined = useLoad((signal) => examine(db, write, signal), []);
+  const { trial, obstacle, changes } = examined.data ?? {};
+  const rows = Number(trial?.rows ?? 0);
+  const skipped = Number(trial?.skipped_rows ?? 0);
+
+  /**
+   * @param {unknown} _values
+   * @param {Intent} intent
+   */
+  async function submit(_values, intent) {
+    const { position, request } = write;
+    const body = { position, request, rows, skip_conflicts: skipped > 0 };
+    try {
+      const done = await db.post("revert", body, { once: intent.key });
+      const leftOut = done.skipped_rows ? `, and left out ${count(done.skipped_rows)}` : "";
+      toast(`Reverted ${counted(done.rows, "row")}${leftOut}`);
+    } catch (error) {
+      if (error instanceof RequestError && error.type === "conflict") {
+        examined.reload();
+      }
+      throw error;
+    }
+  }
+
+  const body = html`
+    <div class="code"><pre>${write.sql}</pre></div>
+    ${!trial && html`<${Counts} tables=${write.tables} />`}
+    ${examined.loading ? html`<${Progress} db=${db} />` : html`<${Pending} of=${examined} />`}
+    ${
+      obstacle &&
+      html`
+      <${Changes} label="Changed rows" changes=${changes} headings=${["Before", "After"]} />
+      <${Notice} tone="warn">${obstacle}<//>`
+    }
+    ${
+      rows > 0 &&
+      html`
+      <p>A revert makes these changes, and <b>keeps all later writes</b>. It is a write itself, so you can revert it too.</p>
+      <${Preview} ...${trial.preview} />`
+    }
+    ${trial && !rows && html`<p>A revert would change no row.</p>`}
+    ${
+      skipped > 0 &&
+      html`
+      <${Notice} tone="warn">
+        Later writes are in the way of ${counted(skipped, "row")}, which a revert leaves out.
+        ${trial.skipped.length < skipped && ` Only ${count(trial.skipped.length)} of them are listed.`}
+      <//>
+      <${Changes} label="Rows that are left out" changes=${trial.skipped} headings=${["Before the write", "Left out because it"]} />`
+    }`;
+  const verb = rows ? `Revert ${counted(rows, "row")}` : "Revert";
+  return html`<${Form} title=${title} verb=${verb} off=${examined.loading || !rows} body=${body} submit=${submit} close=${close} />`;
+}
+
+/**
+ * Shows the current step of a dry run, which takes about as long as the revert of a large write.
+ * @param {{db: Database}} props
  */
 function Progress({ db }) {
-  const place = useRef();
-  const { data } = useLoad((signal) => (place.current?.closest("form").ariaBusy === "true" ? db.get("revert-progress", {}, signal) : {}), [], 1000);
-  return html`<p ref=${place} role="status">${data?.doing && sentence(data.doing)}</p>`;
+  const { data } = useLoad((signal) => db.get("revert-progress", {}, { signal }), [], 1000);
+  return html`<p class="pending" role="status">${sentence(data?.doing || "finding the rows")}…</p>`;
 }
-
-/** Shows the rows that a dry run would have changed, and their counts by table. */
-export function Preview({ changes, tables, schema }) {
-  const counts = Object.entries(tables).map(([table, rows]) => [table, Object.fromEntries(SIGNS.map(([what]) => [what, number(rows[what])]))]);
-  return html`
-    <div class="padded" id="preview">
-      <${Notice}>This was a dry run, so nothing was changed.<//>
-      <${Counts} write=${{ tables: Object.fromEntries(counts), schema }} />
-      <${Changes} changes=${changes} />
-    </div>`;
-}
-
-function Changes({ changes }) {
-  const listed = changes.filter((one) => one.op !== "reload");
-  const unlisted = changes.filter((one) => one.op === "reload" && one.table).map((one) => visible(one.table));
-  const [rows, pager] = usePage(listed, 6);
-  const last = listed[0]?.cause ? ["Left out because it", (one) => visible(one.cause)] : ["After", (one) => values(one.row, one.key), "values"];
-  return html`
-    ${unlisted.length > 0 && html`<p>The rows of ${unlisted.join(", ")} are too many, or cannot be listed.</p>`}
-    ${listed.length > 0 && html`<div class="card">
-      <${List} label="Changed rows" rows=${rows} columns=${[
-        ["Change", (one) => one.op],
-        ["Table", (one) => visible(one.table), "mono"],
-        ["Key", (one) => values(one.key), "values"],
-        ["Before", (one) => values(one.old, one.key), "values"],
-        last,
-      ]} />
-      ${listed.length > rows.length && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
-    </div>`}`;
-}
-
-/** Renders the column names and values of a row, except for the columns that `key` has. */
-const values = (row, key = {}) => Object.entries(row ?? {}).filter(([name]) => !Object.hasOwn(key, name)).map(([name, value]) => {
-  const one = cell(value, PREVIEW);
-  return html`<span><i>${visible(name)}</i> <span class=${one.type}>${brief(one)}</span></span> `;
-});

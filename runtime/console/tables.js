@@ -1,11 +1,16 @@
+// @ts-nocheck
 // The page "Tables", which browses the tables of a database. The chosen table, its sort order, its
 // filters and the offset are kept in the URL.
-import { useLoad, viewer } from "./api.js";
+import { viewer } from "./api.js";
+import { Chip, filtersOf, NewFilter } from "./filters.js";
 import { Grid, pageSize, visible } from "./grid.js";
+import { Pending, useLoad } from "./loading.js";
 import { addRow, deleteRow, editRow } from "./rows.js";
-import { columnsOf, COUNTED, definitionsOf, OPERATORS, selection, tablesOf, takesValue } from "./sql.js";
-import { Badge, Button, Code, count, Empty, go, Icon, linkTo, List, Pager, Pending, Search } from "./ui.js";
-import { html, useState } from "./vendor/core.js";
+import { Selection } from "./selection.js";
+import { columnsOf, COUNTED, definitionsOf, tablesOf } from "./sql.js";
+import { Badge, Button, Code, count, Empty, go, Icon, linkTo, List, Pager, Search } from "./ui.js";
+import { kindOf } from "./values.js";
+import { html, useEffect, useState } from "./vendor/core.js";
 
 const LISTED = 500;
 
@@ -29,7 +34,7 @@ export function Tables({ db, query }) {
         <${Search} label="Search tables" value=${search} onInput=${setSearch} />
         <div class="entries">
           ${found.slice(0, LISTED).map((one) => html`
-            <a key=${one.name} href=${address(one.name)} aria-current=${one === table ? "true" : undefined}>
+            <a key=${one.name} href=${address(one.name)} title=${visible(one.name)} aria-current=${one === table ? "true" : undefined}>
               <${Icon} name=${one.type === "view" ? "Eye" : "Table2"} /><span>${visible(one.name) || '""'}</span>
             </a>`)}
           ${found.length > LISTED && html`<small>Search for the other ${count(found.length - LISTED)}.</small>`}
@@ -53,12 +58,15 @@ function Table({ db, table, query, address, onRefresh }) {
   const [round, setRound] = useState(0);
   const [draft, setDraft] = useState(false);
   const columns = useLoad((signal) => columnsOf(db, table.name, signal), [round]);
-  const given = parsed(query.where);
-  const filters = Array.isArray(given) ? given.map((one) => [0, 1, 2].map((at) => String(one?.[at] ?? ""))) : [];
+  const filters = filtersOf(parsed(query.where));
   const here = (changes) => address(table.name, { ...query, table: JSON.stringify(table.name), ...changes });
-  const filter = (next) => (setDraft(false), go(here({ where: next.length && JSON.stringify(next), offset: 0 })));
+  function filter(next) {
+    document.getElementById("filter").focus();
+    setDraft(false);
+    go(here({ where: next.length && JSON.stringify(next), offset: 0 }));
+  }
   const structure = query.view === "structure";
-  const tools = (pager) => html`
+  const tools = (pager, examples) => html`
     <div class="toolbar">
       <div class="tabs">
         <a href=${here({ view: "" })} aria-current=${!structure}>Data</a>
@@ -66,16 +74,12 @@ function Table({ db, table, query, address, onRefresh }) {
       </div>
       ${!structure && columns.data && html`
         <${Button} id="filter" icon="ListFilter" aria-expanded=${draft} onClick=${() => setDraft(!draft)}>Filter<//>
-        ${filters.map((one) => html`
-          <span class="chip">
-            <span><b>${visible(one[0])}</b> ${one[1]} ${takesValue(one[1]) && html`<b>${visible(one[2])}</b>`}</span>
-            <${Button} kind="quiet" icon="X" label="Remove the filter" onClick=${() => (refocus(), filter(filters.filter((other) => other !== one)))} />
-          </span>`)}`}
+        ${filters.map((shown) => html`<${Chip} filter=${shown} onRemove=${() => filter(filters.filter((other) => other !== shown))} />`)}`}
       <span class="grow"></span>
       ${pager}
       <${Button} icon="RefreshCw" label="Refresh" onClick=${() => (onRefresh(), setRound(round + 1))} />
     </div>
-    ${draft && !structure && html`<${NewFilter} columns=${columns.data} onAdd=${(one) => (refocus(), filter([...filters, one]))} />`}`;
+    ${draft && !structure && examples && html`<${NewFilter} columns=${columns.data} examples=${examples} onAdd=${(added) => filter([...filters, added])} />`}`;
   return html`
     <section class="work">
       ${!columns.data
@@ -84,39 +88,28 @@ function Table({ db, table, query, address, onRefresh }) {
     </section>`;
 }
 
-const refocus = () => document.getElementById("filter").focus();
-
-function NewFilter({ columns, onAdd }) {
-  const [operator, setOperator] = useState("=");
-  function submit(event) {
-    event.preventDefault();
-    const { column, value } = event.target.elements;
-    onAdd([columns[column.selectedIndex].name, operator, value?.value ?? ""]);
-  }
-  return html`
-    <form class="toolbar filter" onSubmit=${submit}>
-      <small>where</small>
-      <select name="column" aria-label="Column" ref=${focusOnce}>${columns.map((one) => html`<option>${visible(one.name)}</option>`)}</select>
-      <select aria-label="Operator" onChange=${(event) => setOperator(event.target.value)}>
-        ${[...OPERATORS.keys()].map((one) => html`<option>${one}</option>`)}
-      </select>
-      ${takesValue(operator) && html`<input name="value" aria-label="Value" placeholder="42, text, '42' or x'00ff'" autocomplete="off" spellcheck=${false} />`}
-      <${Button} type="submit" kind="primary">Apply<//>
-    </form>`;
+/** Returns a {table, href} for each row that the foreign keys of one column of `row` refer to. */
+function linksOf(row, column, columns, address) {
+  return column.refers.flatMap(({ table, from, to }) => {
+    const cells = from.map((name) => row.cells[columns.findIndex((other) => other.name === name)]);
+    if (cells.some(({ type, cut, garbled }) => type === "null" || cut || garbled)) {
+      return [];
+    }
+    const filters = cells.map((cell, index) => [to[index], "=", kindOf(cell), cell.text]);
+    return [{ table, href: address(table, { where: JSON.stringify(filters) }) }];
+  });
 }
-
-const focusOnce = (element) => void (element && queueMicrotask(() => element.focus()));
 
 function Rows({ db, table, columns, filters, query, here, address, tools, round, structure }) {
   const size = pageSize(columns);
   const offset = /^\d{1,15}$/.test(query.offset) ? +query.offset : 0;
   const sort = columns.find((one) => one.name === parsed(query.sort))?.name;
   const descending = sort !== undefined && !!query.desc;
-  const select = () => selection(db, table, columns, filters, sort, descending);
+  const select = () => new Selection(db, table, columns, { filters, sort, descending });
   const [exact, setExact] = useState();
   const page = useLoad(async (signal) => {
     const from = select();
-    return { from, columns, offset, rows: await from.rows(offset, size + 1, signal) };
+    return { from, columns, offset, rows: await from.page(offset, size + 1, signal) };
   }, [columns, filters, sort, descending, offset, round]);
   const all = exact === JSON.stringify(filters);
   const total = useLoad(async (signal) => select().count(all ? -1 : COUNTED + 1, signal), [filters, all, round]);
@@ -125,25 +118,49 @@ function Rows({ db, table, columns, filters, query, here, address, tools, round,
   const known = !total.loading && total.data !== undefined;
   const bound = known && !all && total.data > COUNTED;
   const editable = data?.from.keyed && !db.at && viewer.scope !== "read";
-  const changed = (done) => done && (page.reload(), total.reload());
-  const actions = (row, close) => html`
-    <${Button} icon="Trash2" onClick=${() => (close(), deleteRow(data.from, data.rows[row]).then(changed))}>Delete<//>
-    <${Button} kind="primary" onClick=${() => (close(), editRow(data.from, data.columns, data.rows[row]).then(changed))}>Edit<//>`;
+  const examples = columns.map((_, index) => {
+    return data?.rows.map((row) => row.cells[index]).find((cell) => cell && cell.type !== "null");
+  });
+
+  // The rows of this page may have been deleted, or the address may be old.
+  const isPastEnd = data && !page.loading && !data.rows.length && known && !bound && offset > 0 && offset >= total.data;
+  useEffect(() => {
+    if (isPastEnd) {
+      const lastPage = Math.max(0, Math.ceil(total.data / size) - 1);
+      location.replace(here({ offset: lastPage * size }));
+    }
+  }, [isPastEnd]);
+
+  async function act(dialog) {
+    // Even a dialog that was cancelled may have changed something, if a response was lost.
+    await dialog;
+    page.reload();
+    total.reload();
+  }
+  function actions(index, close) {
+    function open(dialog) {
+      close();
+      act(dialog(data.from, data.rows[index], examples));
+    }
+    return html`
+      <${Button} icon="Trash2" onClick=${() => open(deleteRow)}>Delete<//>
+      <${Button} kind="primary" onClick=${() => open(editRow)}>Edit<//>`;
+  }
   const pager = data && !structure && html`
-    ${editable && html`<${Button} icon="Plus" onClick=${() => addRow(db, table, columns).then(changed)}>Add row<//>`}
+    ${editable && html`<${Button} icon="Plus" onClick=${() => act(addRow(data.from, examples))}>Add row<//>`}
     ${bound && html`<${Button} kind="quiet" onClick=${() => setExact(JSON.stringify(filters))}>Count all<//>`}
     <${Pager} offset=${data.offset} size=${size} shown=${Math.min(size, data.rows.length)} more=${data.rows.length > size}
       total=${!known ? undefined : bound ? `${count(COUNTED)}+` : count(total.data)} onPage=${(next) => go(here({ offset: next }))} />`;
   const onSort = (name) => go(here({ sort: !(name === sort && descending) && JSON.stringify(name), desc: name === sort && !descending && 1, offset: 0 }));
-  const follow = ({ refers }, value) => address(refers.table, { where: JSON.stringify([[refers.column, "=", value]]) });
+  const follow = (row, column) => linksOf(data.rows[row], data.columns[column], data.columns, address);
   return html`
-    ${tools(pager)}
+    ${tools(pager, examples)}
     ${structure
       ? html`<${Structure} key=${round} db=${db} table=${table} columns=${columns} address=${address} />`
       : data
-        ? html`<${Grid} label=${table.name} columns=${data.columns} rows=${data.rows.slice(0, size)} offset=${data.offset} busy=${page.loading}
+        ? html`<${Grid} label=${table.name} columns=${data.columns} rows=${data.rows.slice(0, size).map((row) => row.cells)} offset=${data.offset} busy=${page.loading}
             sort=${sort} descending=${descending} onSort=${onSort} follow=${follow} actions=${editable && actions}
-            more=${(row, column, most) => data.from.value(data.offset + row, data.rows[row], column, most)} />`
+            more=${(row, column) => data.from.value(data.offset + row, data.rows[row], column)} />`
         : html`<div class="padded"><${Pending} of=${page} /></div>`}`;
 }
 
@@ -152,16 +169,16 @@ function Structure({ db, table, columns, address }) {
   const constraints = ({ key, required, refers }) => html`
     <div class="row">
       ${key > 0 && html`<${Badge}>primary key<//>`}${required && html`<${Badge}>not null<//>`}
-      ${refers && html`<a href=${address(refers.table, { view: "structure" })}>→ ${visible(`${refers.table}.${refers.column}`)}</a>`}
+      ${refers.map(({ table, to }) => html`<a href=${address(table, { view: "structure" })}>→ ${visible(`${table} (${to.join(", ")})`)}</a>`)}
     </div>`;
   return html`
     <div class="padded">
       <div class="card">
         <${List} label="Columns" rows=${columns} columns=${[
-          ["Column", (one) => visible(one.name), "mono"],
-          ["Type", (one) => visible(one.type), "mono dim"],
-          ["Default", (one) => visible(one.fallback ?? ""), "mono dim"],
-          ["Constraints", constraints],
+          ["Column", (one) => visible(one.name), "mono name"],
+          ["Type", (one) => visible(one.type), "mono dim name"],
+          ["Default", (one) => visible(one.fallback ?? ""), "mono dim name"],
+          ["Constraints", constraints, "fill"],
         ]} />
       </div>
       <${Pending} of=${definitions} />

@@ -1,7 +1,9 @@
+// @ts-nocheck
 // The pages "Top" and "Statements": show which databases and statements take the most time, in the
 // whole cluster or in one database.
-import { admin, useLoad, viewer } from "./api.js";
-import { count, Empty, Icon, linkTo, List, Notice, Page, Pending, Stats } from "./ui.js";
+import { admin, viewer } from "./api.js";
+import { Pending, useLoad } from "./loading.js";
+import { count, Empty, Icon, linkTo, List, Notice, Page, Stats } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
 
 const LIMIT = 25;
@@ -30,7 +32,7 @@ export function Top({ db }) {
     <a class="named" href=${linkTo(row, "statements")}><${Icon} name="Database" /><span>${viewer.operator && html`<i>${row.app}/</i>`}${row.name}</span></a>`;
   const statement = (row) => html`<pre title=${row.statement}>${row.statement}</pre><small class="dim mono">${!db && `${row.app}/${row.name} · `}${row.id}</small>`;
   return html`
-    <${Page} title=${db ? "Statements" : "Top"} about="SQL requests since each node has started. Times include waiting. Values are never shown.">
+    <${Page} title=${db ? "Statements" : "Top"} about="The first ${LIMIT} by the chosen column, since each node has started. Times include waiting. Values are never shown.">
       <${Pending} of=${top} />
       ${missing.length > 0 && html`<${Notice} tone="warn">The requests to these nodes are missing, because they did not respond: ${missing.join(", ")}.<//>`}
       ${top.data && !databases.length && html`<div class="card"><${Empty} icon="Activity" title="No requests yet" /></div>`}

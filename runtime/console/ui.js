@@ -1,6 +1,7 @@
+// @ts-nocheck
 // The components and helpers that all pages share. Text reaches the page only as text nodes and
 // attribute values, so it is never interpreted as HTML.
-import { html, icons, render, useEffect, useId, useLayoutEffect, useRef, useState } from "./vendor/core.js";
+import { html, icons, render, useEffect, useState } from "./vendor/core.js";
 
 // Addresses.
 
@@ -61,22 +62,7 @@ export const Notice = ({ tone = "plain", action, children }) => html`
     <div>${children}</div>${action}
   </div>`;
 
-export const Failure = ({ error }) => error && html`<${Notice} tone="bad">${sentence(error.message)}<//>`;
-
-/**
- * The placeholder for `of`, a result of `useLoad`. It shows "Loading…", the error, or an offer to
- * wake the database. It shows nothing once the data has loaded without an error.
- */
-export function Pending({ of }) {
-  const [waking, setWaking] = useState(false);
-  if (!of.error) return !of.data && html`<p class="pending" role="status">Loading…</p>`;
-  if (!of.error.wake) return html`<${Failure} error=${of.error} />`;
-  const wake = () => (setWaking(true), of.error.wake().then(of.reload, (error) => toast(error.message, "bad")).then(() => setWaking(false)));
-  return html`
-    <${Empty} icon="Moon" title="This database must wake to be read" action=${html`<${Button} kind="primary" icon="Sun" off=${waking} onClick=${wake}>Wake it<//>`}>
-      It has a pending migration, or did not hibernate cleanly.
-    <//>`;
-}
+export const Failure = ({ error, action }) => error && html`<${Notice} tone="bad" action=${action}>${sentence(error.message)}<//>`;
 
 export const Empty = ({ icon, title, action, children }) => html`
   <div class="empty"><${Icon} name=${icon} /><h2>${title}</h2>${children && html`<p>${children}</p>`}${action}</div>`;
@@ -112,8 +98,11 @@ export const Pager = ({ offset, shown, size, more, total, onPage }) => html`
 /**
  * A hook that splits the array `all` into pages of `size` rows. Returns [rows of the current page,
  * pager element, offset]. It goes back to the first page when `reset` changes.
+ * @template T
+ * @param {T[]} all
+ * @returns {[T[], unknown, number]}
  */
-export function usePage(all, size, reset) {
+export function usePage(all, size, reset = "") {
   const [[from, wanted], set] = useState([reset, 0]);
   const offset = from === reset && wanted < all.length ? wanted : 0;
   const rows = all.slice(offset, offset + size);
@@ -148,103 +137,6 @@ export function Copy({ text, label = "Copy" }) {
 }
 
 export const Code = ({ text }) => html`<div class="code"><pre>${text}</pre><${Copy} text=${text} /></div>`;
-
-/**
- * A labelled input of a form. With `options`, which are [value, label] pairs, it is a select
- * element.
- */
-export function Field({ label, hint, options, ...rest }) {
-  const id = useId();
-  return html`
-    <div class="field">
-      <label for=${id}>${label}</label>
-      ${options
-        ? html`<select id=${id} ...${rest}>${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select>`
-        : html`<input id=${id} autocomplete="off" autocapitalize="off" spellcheck=${false} ...${rest} />`}
-      ${hint && html`<small>${hint}</small>`}
-    </div>`;
-}
-
-/** Makes the browser save `text` as a file with this name. */
-export function download(name, text) {
-  const href = URL.createObjectURL(new Blob([text]));
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
-}
-
-// Dialogs. The browser's own element traps the focus, closes on Escape, and gives the focus back.
-
-/**
- * Opens a modal dialog with the CSS class `kind`, which shows `content(close)`. Resolves to the
- * value that was passed to `close`, or to undefined if the dialog was dismissed.
- */
-export function modal(label, kind, content) {
-  return new Promise((resolve) => {
-    const dialog = document.body.appendChild(Object.assign(document.createElement("dialog"), { className: kind }));
-    let result;
-    const close = (value) => ((result = value), dialog.close());
-    const leave = () => dialog.close();
-    dialog.setAttribute("aria-label", label);
-    if (!kind.startsWith("form")) {
-      // A click beside a form must not discard what was typed. Any other dialog closes.
-      dialog.addEventListener("mousedown", (event) => {
-        if (event.target === dialog) {
-          leave();
-        }
-      });
-    }
-    dialog.onclose = () => (removeEventListener("hashchange", leave), render(null, dialog), dialog.remove(), resolve(result));
-    addEventListener("hashchange", leave);
-    render(content(close), dialog);
-    dialog.showModal();
-  });
-}
-
-/**
- * Opens a dialog with a form, whose `submit(values)` makes a request. If that fails, the dialog
- * stays open and shows the error. Resolves to the result of `submit` (true if it has none), or to
- * undefined if the viewer cancels.
- * `type` is a text that the viewer must type to confirm. `off` disables the submit button, and
- * `large` makes room for a table.
- */
-export const prompt = (options) => modal(options.title, options.large ? "form large" : "form", (close) => html`<${Form} close=${close} ...${options} />`);
-
-function Form({ title, body, verb, danger, type, off, submit, close }) {
-  const [{ busy, error }, setState] = useState({});
-  const [typed, setTyped] = useState("");
-  const form = useRef();
-  // While the request runs, Escape must not close the dialog and lose the response. That may hold a
-  // new key, or the position that undoes a restore.
-  useLayoutEffect(() => void (form.current.parentNode.oncancel = () => !busy), [busy]);
-  async function send(event) {
-    event.preventDefault();
-    setState({ busy: true });
-    try {
-      close((await submit(Object.fromEntries(new FormData(event.target)))) ?? true);
-    } catch (error) {
-      setState({ error });
-    }
-  }
-  return html`
-    <form ref=${form} onSubmit=${send} aria-busy=${!!busy}>
-      <h2>${title}</h2>
-      ${body}
-      ${type && html`<${Field} label=${`Type ${type} to confirm`} onInput=${(event) => setTyped(event.target.value)} />`}
-      ${error && html`<${Notice} tone="bad">${sentence(error.message)}${error.unknown && " It may have taken effect."}<//>`}
-      <footer>
-        <${Button} off=${busy} onClick=${() => close()}>Cancel<//>
-        <${Button} type="submit" kind=${danger ? "danger" : "primary"} off=${busy || off || (type && typed !== type)}>${verb}${busy && "…"}<//>
-      </footer>
-    </form>`;
-}
-
-/** Shows a new key or token in a dialog, from which the viewer must copy it. */
-export const reveal = (title, secret, note) =>
-  modal(title, "form", (close) => html`
-    <section>
-      <h2>${title}</h2><p>Copy it now. It is not shown again. ${note}</p><${Code} text=${secret} />
-      <footer><${Button} kind="primary" onClick=${() => close()}>Done<//></footer>
-    </section>`);
 
 let toastTimer;
 export function toast(text, tone = "good") {

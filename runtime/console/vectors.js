@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Shows the blobs of libSQL's vectors as numbers. runtime/sandbox/vectors/values.py describes their
 // formats. SQL's vector_extract() is too slow for this, because a sort may call it for every row.
 
