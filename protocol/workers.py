@@ -259,3 +259,5 @@ class Described:
     recovery, or 0 if it has had none."""
     max_size: int = 0
     """The database's own size limit in bytes, or 0. It is out of date in a cached response."""
+    expires: int = 0
+    """When a fork is dropped, in Unix seconds, or 0 for never."""

@@ -54,6 +54,7 @@ def on_describe(turn: Turn, query: DescribeDatabase) -> None:
                 record.token_generation,
                 restored,
                 record.max_size,
+                record.creation.expires,
             )
         )
 

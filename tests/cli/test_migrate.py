@@ -82,9 +82,12 @@ def test_server_has_each_hinted_phrase_and_names_no_option_where_the_console_sho
         "protocol/drop/guards.py",
         "runtime/common/operations/declaration.py",
         "runtime/node/admin/rotation.py",
+        "runtime/node/history/handlers/dropped.py",
+        "runtime/node/history/handlers/past.py",
         "runtime/node/migrations/*.py",
         "runtime/sandbox/migrations/standing.py",
         "runtime/sandbox/query.py",
+        "runtime/sandbox/session/revert/steps.py",
     )
     texts = [
         node.value

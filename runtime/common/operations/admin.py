@@ -69,7 +69,8 @@ class DatabaseInfo(Struct, frozen=True):
     """A database. `size` is in bytes, and `last_used` in Unix seconds. `replicas` counts its
     replicas on nodes that are up, and `replication_factor` is how many it should have. `health` is
     `degraded` if some are missing, and `unavailable` if most are. `max_size` is its own size limit
-    in bytes, or 0 if only the setting `database.max_size` applies."""
+    in bytes, or 0 if only the setting `database.max_size` applies. `expires_at` is when a fork will
+    be dropped, in Unix seconds, or null."""
 
     app: str
     name: str
@@ -84,6 +85,7 @@ class DatabaseInfo(Struct, frozen=True):
     health: Literal["healthy", "degraded", "unavailable"]
     sleep_after: float | str
     max_size: int
+    expires_at: int | None
 
 
 LIST_DATABASES: Final = Operation(

@@ -161,6 +161,11 @@ class ApiError(Exception):
     """The name of SQLite's extended result code, such as ``SQLITE_INTERRUPT``, or empty."""
     limit: str = ""
     """For the type ``too-large``, the key in :data:`LIMITS` of the limit that was exceeded."""
+    statement: int = 0
+    """For a script, the number from 1 of the statement that has failed, or 0."""
+    committed: int | None = None
+    """For a script, how many of its leading statements are committed, or None if that is
+    unknown."""
 
     @property
     def status(self) -> int:
@@ -186,6 +191,10 @@ class ApiError(Exception):
             members["code"] = self.code
         if self.limit:
             members["limit"] = self.limit
+        if self.statement:
+            members["statement"] = self.statement
+        if self.committed is not None:
+            members["committed"] = self.committed
         return orjson.dumps(members)
 
 

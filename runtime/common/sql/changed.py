@@ -6,7 +6,8 @@ from typing import Any, Final
 
 import msgspec
 
-from runtime.common.operations.changes import Change
+from runtime.common.operations.changes import Change, Preview
+from runtime.common.operations.declaration import RowCounts
 from runtime.common.sql.messages import SAFE_INTEGER, Effect
 
 _decode: Final = msgspec.json.Decoder(list[Change]).decode
@@ -21,6 +22,18 @@ def listed_changes(effect: Effect) -> list[Change]:
     # An index that only triggers have changed follows from the rows of its table.
     indexes = effect.indexes if effect.direct or not effect.tables else []
     return rows + [Change("reload", table) for table in (*effect.reload, *indexes)]
+
+
+def preview_of(effect: Effect, *, big_integers_as_text: bool = False) -> Preview:
+    """Return what a client is shown of the effect of its dry run."""
+    tables = {
+        name: RowCounts(counts.inserted, counts.updated, counts.deleted)
+        for name, counts in effect.tables.items()
+    }
+    changes = listed_changes(effect)
+    if big_integers_as_text:
+        changes = [*map(with_text_integers, changes)]
+    return Preview(changes, tables, effect.schema, effect.altered)
 
 
 def with_text_integers(change: Change) -> Change:

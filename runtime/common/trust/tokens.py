@@ -42,7 +42,6 @@ BY_TOKEN: Final = "jwt"
 limits, all tokens of an application with the same database claim count as one key."""
 
 
-DROPPED: Final = "the token's database was dropped: a new database of its name needs a new token"
 _AUDIENCE: Final = "torpor"
 _OWN: Final = Issuer("HS256", b"", _AUDIENCE, "app", "scope")
 _OWN_CLAIMS: Final = ["aud", "database_id", "generation"]

@@ -71,12 +71,14 @@ class Revert(Named, frozen=True):
     """Undo the write at a ``position`` of the history, and keep all later ones. ``request``: the id
     of the request to undo, which is needed only if several requests at that position have changed
     rows. ``skip_conflicts``: skip the rows that conflict with later writes, instead of failing.
-    ``dry_run``: return the same result, but change nothing."""
+    ``dry_run``: return the same result and a ``preview``, but change nothing. ``rows``: fail unless
+    exactly so many rows would be put back."""
 
     position: Text
     request: Text = ""
     skip_conflicts: bool = False
     dry_run: bool = False
+    rows: Annotated[Annotated[int, Meta(ge=0, le=2**62)] | None, Since(8)] = None
 
 
 class Progress(Struct, frozen=True):
@@ -323,11 +325,12 @@ class CreatedToken(Struct, frozen=True):
 
 class Info(Struct, frozen=True):
     """Information about a database. Its ``id`` differs from that of every earlier or later database
-    of the same name."""
+    of the same name. ``expires_at`` is when a fork will be dropped, in Unix seconds, or null."""
 
     database: str
     id: str
     hibernating: bool
+    expires_at: Annotated[int | None, Since(8)] = None
 
 
 class Configured(Struct, frozen=True):
@@ -387,6 +390,12 @@ class Success(Struct, frozen=True):
     success: bool
 
 
+class Created(Success, frozen=True):
+    """The response to ``create``. ``created`` is false if the database existed already."""
+
+    created: bool
+
+
 class Health(Struct, frozen=True):
     """The response to a health or readiness check that has passed."""
 
@@ -396,7 +405,8 @@ class Health(Struct, frozen=True):
 class Problem(Struct, frozen=True):
     """An error response (RFC 9457). ``may_have_committed``: the write may have happened although
     the request has failed. ``code``: SQLite's extended result code. ``limit``: the name of the size
-    limit that was exceeded."""
+    limit that was exceeded. For a text with several statements, ``statement`` is the number of the
+    one that has failed, from 1, and ``committed`` says how many leading ones are committed."""
 
     type: str
     title: str
@@ -406,6 +416,8 @@ class Problem(Struct, frozen=True):
     may_have_committed: bool | msgspec.UnsetType = msgspec.UNSET
     code: str | msgspec.UnsetType = msgspec.UNSET
     limit: str | msgspec.UnsetType = msgspec.UNSET
+    statement: Annotated[int | msgspec.UnsetType, Since(8)] = msgspec.UNSET
+    committed: Annotated[int | msgspec.UnsetType, Since(8)] = msgspec.UNSET
 
 
 ALLOCATIONS: Final = 1 << 20

@@ -15,6 +15,7 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.machine import clock
 from runtime.common.operations.admin import DROP
 from runtime.common.operations.declaration import OneDatabase
 from runtime.common.requests.calls import Access, Call, checked
@@ -22,7 +23,6 @@ from runtime.common.requests.problems import ApiError
 from runtime.common.sql import lexer
 from runtime.common.sql.messages import Form, Outcome, Request, Statement, writes
 from runtime.common.sql.work import Ping, SetForeignKeys
-from runtime.common.trust.tokens import DROPPED, unauthorized
 from runtime.gateway.api import bodies, missing, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
@@ -37,6 +37,8 @@ _TABLES: Final = """
     FROM sqlite_schema AS m WHERE m.type = 'table'
     AND m.name NOT GLOB 'sqlite_*' ORDER BY m.name"""
 _SUCCESS: Final = b'{"success":true}'
+_LOOKUP_S: Final = 1.0
+"""How long ``create`` waits for other nodes to say whether its database exists."""
 
 
 @frozen
@@ -84,14 +86,21 @@ class Handlers:
 
     async def _run_text(self, call: Call, body: bodies.Query | bodies.Exec) -> bytes:
         checked(call, body.database)
-        request = _request_of(call.endpoint, body, await self.parse(call, [(body.sql, body.args)]))
-        if isinstance(body, bodies.Query) and body.at is not None:
-            call.accesses.append(Access("query at", {"name": body.database, "at": body.at}))
-            source = await self.past.source(call, body.database, body.at)
-            outcome = await self.executor.execute(call, request, source)
-        else:
-            outcome = await self._execute(call, request)
-        return _response_of(call.endpoint, body, request, outcome)
+        parsed = await self.parse(call, [(body.sql, body.args)])
+        outcome = None
+        try:
+            request = _request_of(call.endpoint, body, parsed)
+            if isinstance(body, bodies.Query) and body.at is not None:
+                call.accesses.append(Access("query at", {"name": body.database, "at": body.at}))
+                source = await self.past.source(call, body.database, body.at)
+                outcome = await self.executor.execute(call, request, source)
+            else:
+                outcome = await self._execute(call, request)
+            return _response_of(call.endpoint, body, request, outcome)
+        except ApiError as problem:
+            if len(parsed) < 2:
+                raise
+            raise statements.of_script(call.failure(problem), parsed, outcome) from None
 
     async def transaction(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Transaction)
@@ -187,18 +196,30 @@ class Handlers:
         """Create a database. This succeeds once the database answers, even if it existed before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         call.audit("create", name=name)
+        existed = await self._exists(call, name)
         await self.executor.serve(call, Ping(name))
-        return _SUCCESS
+        return msgspec.json.encode(bodies.Created(success=True, created=not existed))
+
+    async def _exists(self, call: Call, name: str) -> bool:
+        """Return whether a database exists. If other nodes cannot confirm that now, this node's own
+        directory decides, so that the lookup prevents no creation."""
+        try:
+            await self.queues.describe(call.app, name, clock.monotonic() + _LOOKUP_S)
+        except ApiError as problem:
+            if problem.type == "no-such-database":
+                return False
+            return name in (await self.queues.names(call.app, name, "", call.deadline)).names
+        return True
 
     async def info(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         # Clients poll this endpoint, so it does not count as a use of the database.
         call.named.clear()
-        described = await self.queues.describe(call.app, name, call.deadline)
-        if not call.caller.reaches(described.incarnation):
-            raise unauthorized(DROPPED)
+        described = await self.queues.describe_for(call, name)
+        hibernating = described.phase == "hibernating"
+        expires_at = described.expires or None
         return msgspec.json.encode(
-            bodies.Info(name, described.incarnation, described.phase == "hibernating")
+            bodies.Info(name, described.incarnation, hibernating, expires_at)
         )
 
     async def drop(self, call: Call) -> bytes:
@@ -206,7 +227,9 @@ class Handlers:
         request succeeds if it was dropped already."""
         body = bodies.decode(call.body, bodies.Drop)
         name = checked(call, body.database)
-        incarnation = body.id or ""
+        if call.database_id:
+            await self.queues.describe_for(call, name)
+        incarnation = body.id or call.database_id
         arguments = msgspec.json.encode(
             OneDatabase(app=call.app, name=name, incarnation=incarnation)
         )

@@ -23,7 +23,6 @@ from runtime.common.operations.registry import OPERATIONS
 from runtime.common.requests.calls import Call, checked
 from runtime.common.requests.problems import ApiError
 from runtime.common.requests.shares import Report, Shares
-from runtime.common.trust.tokens import DROPPED, unauthorized
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
 from runtime.gateway.api.polls import Polls
@@ -146,9 +145,7 @@ class Management:
         try:
             call.check()
             # Query the directory first, because this node may not know a new database yet.
-            described = await self._queues.describe(call.app, name, call.deadline)
-            if not call.caller.reaches(described.incarnation):
-                raise unauthorized(DROPPED)
+            described = await self._queues.describe_for(call, name)
             target = Target(call.app, incarnation or described.incarnation)
             arguments = orjson.dumps(msgspec.to_builtins(options) | msgspec.to_builtins(target))
             run = self._polls.run if operation.waits else self._queues.operate
@@ -159,7 +156,7 @@ class Management:
 
     def _check_creation(self, call: Call, name: str) -> None:
         checked(call, name)
-        if call.caller.incarnation:
+        if call.caller.incarnation and not call.database_id:
             raise ApiError(
                 "forbidden",
                 "a token of one database cannot create another database: use an API key",

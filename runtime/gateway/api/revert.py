@@ -63,7 +63,9 @@ class Reverts:
         body = bodies.decode(call.body, bodies.Revert)
         name = checked(call, body.database)
         key = "" if body.dry_run else call.idempotency_key
-        work = Revert(name, body.position, body.request, body.skip_conflicts, body.dry_run, key)
+        work = Revert(
+            name, body.position, body.request, body.skip_conflicts, body.dry_run, key, body.rows
+        )
         if body.dry_run:
             call.accesses.append(
                 Access("revert dry run", {"name": name, "position": body.position})
@@ -181,7 +183,7 @@ class _Revert:
             await self._read_log()
             await self._plan(writer_state.batches)
         self.doing = "putting the rows back"
-        step = reverts.Apply(self._work.skip_conflicts, self._work.dry_run)
+        step = reverts.Apply(self._work.skip_conflicts, self._work.dry_run, self._work.rows)
         return await self._step(step, lock=writer_state)
 
     async def _read_log(self) -> None:

@@ -47,7 +47,7 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tupl
             sql.create,
             query_bounds,
             bodies.Named,
-            bodies.Success,
+            bodies.Created,
             problems=DATABASE,
             creates=True,
             summary="Create a database, unless it exists",

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
+from attrs import evolve
 
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.confinement.sql_limits import PARAMETERS
@@ -17,7 +18,7 @@ from runtime.common.operations.declaration import Argument, Typed
 from runtime.common.requests.calls import Call
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql import lexer
-from runtime.common.sql.messages import Failure, Form, Outcome, Request, Result, Statement
+from runtime.common.sql.messages import Failure, Form, Outcome, Request, Result, Statement, writes
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
 
@@ -26,6 +27,7 @@ COMMIT: Final = Statement("COMMIT", "commit")
 PER_TEXT: Final = 20
 """A request may have at most this many times ``gateway.max_statements`` statements in all. That
 setting limits the number of SQL texts, each of which may be a script of several statements."""
+_NOTHING_STAYS: Final = "nothing was changed"
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
 """An SQL text and its arguments, in the form that they have in the request's body."""
@@ -209,16 +211,42 @@ def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool =
     if outcome.error is None:
         return
     where = ""
-    succeeded = len(outcome.results)
-    if (
-        succeeded < len(statements)
-        and statements[succeeded].entry >= 0
-        and (succeeded or outcome.error.code)
-    ):
-        entry = statements[succeeded].entry
+    failed = _failed(statements, outcome)
+    if failed and (entry := statements[failed - 1].entry) >= 0:
         of_same_text = [n for n, statement in enumerate(statements) if statement.entry == entry]
         if numbered:
             where += f"queries[{entry}]: "
         if len(of_same_text) > 1:
-            where += f"statement {succeeded - of_same_text[0] + 1}: "
+            where += f"statement {failed - of_same_text[0]}: "
     raise error_of(outcome.error, where)
+
+
+def _failed(statements: Sequence[Statement], outcome: Outcome) -> int:
+    """Return the number, from 1, of the statement that has caused an outcome's error, or 0."""
+    # An outcome that Torpor 0.8 has sent or stored has only the results of the earlier statements.
+    number = outcome.failed or (len(outcome.results) + 1 if outcome.results else 0)
+    return number if 0 < number <= len(statements) else 0
+
+
+def of_script(problem: ApiError, script: Sequence[Statement], outcome: Outcome | None) -> ApiError:
+    """Add to the error of a text with several statements which one has failed, and which ones stay.
+    ``outcome`` is None if the request has failed as a whole."""
+    if problem.may_have_committed:
+        return problem
+    if outcome is None:
+        problem = evolve(problem, committed=0)
+        has_run = problem.type == "query-timeout"
+    else:
+        problem = evolve(problem, statement=_failed(script, outcome), committed=outcome.committed)
+        has_run = outcome.committed is not None
+    if not has_run or not writes(script) or _NOTHING_STAYS in problem.detail:
+        return problem
+    if not problem.committed:
+        stays = _NOTHING_STAYS
+    elif problem.committed == problem.statement:
+        stays = "all that the script has written up to the failing row is committed"
+    elif problem.committed == 1:
+        stays = "only statement 1 is committed"
+    else:
+        stays = f"only statements 1 to {problem.committed} are committed"
+    return evolve(problem, detail=f"{problem.detail}; {stays}")

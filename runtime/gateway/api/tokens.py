@@ -88,7 +88,7 @@ class TokenEndpoints:
                 "expires_in must be between 1 s and 100 years: leave it out for a token that "
                 "never expires",
             )
-        database = await self.queues.describe(call.app, name, call.deadline)
+        database = await self.queues.describe_for(call, name)
         call.caller.check()
         issued = self.callers.tokens.issue(
             call.app, name, database, body.scope, lifetime_s, body.row_limit
@@ -98,7 +98,7 @@ class TokenEndpoints:
     async def _revoke(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         call.audit("token revoke", name=name)
-        database = await self.queues.describe(call.app, name, call.deadline)
+        database = await self.queues.describe_for(call, name)
         call.caller.check()
         await self.queues.revoke_tokens(database.incarnation, call.deadline)
         return orjson.dumps({"success": True})

@@ -29,13 +29,12 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.workers import Described, Keys
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.operations.declaration import LOCAL
-from runtime.common.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
+from runtime.common.requests.calls import APPLICATION, DROPPED, NO_APP, ByName, Caller, Validity
 from runtime.common.requests.problems import ApiError
 from runtime.common.sql.sets import SYSTEM_APP
 from runtime.common.trust.credentials import TokenKey
 from runtime.common.trust.key_ring import KeyRing, digest_of, id_of, local_key
 from runtime.common.trust.tokens import (
-    DROPPED,
     Tokens,
     UnknownSecret,
     Verified,
@@ -165,7 +164,7 @@ class Callers:
                 raise unauthorized(f"the API key {caller.key_id} was revoked: use another one")
             if has_expired:
                 raise unauthorized(f"the API key {caller.key_id} has expired: use another one")
-        elif caller.incarnation:
+        elif caller.incarnation and not validity.is_external:
             self.tokens.check_secret(validity.secret)
             generation = self._generations.get(caller.incarnation, validity.generation)
             if generation is None:
@@ -182,7 +181,12 @@ class Callers:
             token = await self._verified(text)
             if token.caller.incarnation and token.caller.incarnation not in self._generations:
                 await self._fetch_generation(token.caller)
-            validity = Validity(token.expires, generation=token.generation, secret=token.secret)
+            validity = Validity(
+                token.expires,
+                generation=token.generation,
+                secret=token.secret,
+                is_external=not token.caller.incarnation,
+            )
             return _unless_system_app(replace(token.caller, validity=validity))
         key_id = id_of(text)
         key = self._ring.find(text)

@@ -76,6 +76,7 @@ _ALLOWED_HEADERS: Final = (
     "X-API-Key",
     "X-Torpor-Application",
     "X-Torpor-Create",
+    "X-Torpor-Database-Id",
     "X-Torpor-Schema",
     "X-Torpor-Step-Id",
     "Content-Type",

@@ -35,8 +35,9 @@ from runtime.common.channel.frames import (
 from runtime.common.channel.worker_config import WorkerConfig
 from runtime.common.machine import clock
 from runtime.common.operations.declaration import Operation
-from runtime.common.requests.calls import CLIENT_LEFT, Call
+from runtime.common.requests.calls import CLIENT_LEFT, DROPPED, Call
 from runtime.common.requests.problems import LOST_NODE, ApiError
+from runtime.common.trust.tokens import unauthorized
 from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.routing.routes import Routes
 from torpor.backoff import Backoff
@@ -248,6 +249,13 @@ class Queues:
         instead. Raises :class:`ApiError`."""
         request = DescribeDatabase(0, self._next_request_id(), app, name, incarnation)
         return await self._request_from_node(request, deadline)
+
+    async def describe_for(self, call: Call, name: str) -> Described:
+        """Like :meth:`describe`, but fail if the caller is restricted to another incarnation."""
+        described = await self.describe(call.app, name, call.deadline)
+        if not call.caller.reaches(described.incarnation):
+            raise unauthorized(DROPPED)
+        return described
 
     async def revoke_tokens(self, incarnation: str, deadline: float) -> None:
         """Have all tokens of a database revoked. Raises :class:`ApiError`."""

@@ -70,7 +70,9 @@ class Databases(Service):
         records, _ = self._page(arguments)
         rows = await self._monitor.uses(records, first=not arguments.cursor)
         uses = {row["incarnation"]: row for row in rows}
+        expiries = {record.incarnation: record.creation.expires for record in records}
         for row in page.rows:
+            row["expires_at"] = expiries[row["incarnation"]] or None
             use = uses[row["incarnation"]]
             row.update({key: use[key] for key in _COUNTED}, cluster_state=use["state"])
             row["nodes"] = sorted(

@@ -501,6 +501,11 @@ class History:
         pages = sum(segments.file_size(self.file(segment), segment) for segment in plan.chain[-1:])
         return pages + self._written(plan)
 
+    def has_exact_size(self, origin: Origin) -> bool:
+        """Return whether :meth:`size` is exact, because no write follows the last checkpoint.
+        Raises :class:`Gap`."""
+        return not self._written(self.timeline().plan(origin))
+
     def _written(self, plan: Plan) -> int:
         """Estimate the compressed size in bytes of the writes that a plan replays. A segment of
         which the plan needs only a part counts in proportion."""

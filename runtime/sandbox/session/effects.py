@@ -44,6 +44,9 @@ both their old and their new values."""
 _LARGE_WRITE_BYTES: Final = 1 << 20
 """If a request has written more bytes of pages than this, the size of each changed row is checked
 against the memory limit before the row is read."""
+_SAMPLES: Final = (200, 10, 1)
+"""If a dry run has changed too many rows of a table, it lists those of the first so many calls of
+the preupdate hook. The first of these numbers whose rows fit is used."""
 _COUNT_INDEX: Final = {apsw.SQLITE_INSERT: 0, apsw.SQLITE_UPDATE: 1, apsw.SQLITE_DELETE: 2}
 """The index of each kind of change in a table's list of counts. :data:`_MOVED` is the index for the
 updates that change a row id."""
@@ -123,6 +126,7 @@ class Effects:
         """A cache of the tables' definitions by name, which is valid for the schema that ``_age``
         stands for. A shadow table maps to its virtual table, and a missing table to None."""
         self._age = -1
+        self.restore_limits()
         self.clear()
 
     def clear(self) -> None:
@@ -131,6 +135,8 @@ class Effects:
         self._unrecorded: set[str] = set()
         """The tables for which some change was not recorded, so that only their counts are
         known."""
+        self._truncated: set[str] = set()
+        """The tables of which only the first changes were recorded, because of a limit."""
         self._selected: set[str] = set()
         """The tables whose old rows were read by :meth:`_select_old`, because the preupdate hook
         could not provide them."""
@@ -147,19 +153,25 @@ class Effects:
         self._verbs: set[str] = set()
         self._event_count = self._held_bytes = 0
         self._redefined = self._adds_column = self._large = False
-        self._max_events = _EVENTS
-        self._max_held = _HELD_BYTES
-        self._max_bytes = EFFECT_BYTES
         self.reverts = ""
         """The name of the earlier request that these changes undo completely, if any. It becomes
         :attr:`Effect.reverts`."""
 
     def enlarge(self, rows: int, size: int) -> None:
-        """Let the next effect have up to ``rows`` rows and ``size`` bytes of JSON. This is for dry
-        runs: such an effect may be too large for the Raft log, and must not be written to it."""
+        """Until :meth:`restore_limits`, let an effect have up to ``rows`` rows and ``size`` bytes
+        of JSON, and a sample of the rows of a table that has more. This is for dry runs: such an
+        effect may be too large for the Raft log, and must not be written to it."""
         self._max_events = max(_EVENTS, rows)
         self._max_held = max(_HELD_BYTES, 2 * size)
         self._max_bytes = size
+        self._sample_events = _SAMPLES[0]
+
+    def restore_limits(self) -> None:
+        """Apply the limits of an effect that is written to the Raft log."""
+        self._max_events = _EVENTS
+        self._max_held = _HELD_BYTES
+        self._max_bytes = EFFECT_BYTES
+        self._sample_events = 0
 
     # What the connection reports.
 
@@ -215,8 +227,11 @@ class Effects:
         counts[_COUNT_INDEX[opcode]] += 1
         if opcode == apsw.SQLITE_UPDATE and change.rowid != change.rowid_new:
             counts[_MOVED] += 1
-        if self._event_count >= self._max_events or self._held_bytes > self._max_held:
-            self._unrecorded.add(table)
+        if self._held_bytes > self._max_held or (
+            self._event_count >= self._max_events
+            and len(self._events[table]) >= self._sample_events
+        ):
+            self._truncated.add(table)
         elif type(self._table_cache.get(table)) is Virtual:
             # An effect never lists the rows of a shadow table, so they should not use up the
             # limits.
@@ -303,6 +318,10 @@ class Effects:
                 effect.tables[name] = Counts(*self._counts[name])
             else:
                 changes, bytes_left = changes + of_table, bytes_left - size
+        for name in effect.unrecorded if self._sample_events else ():
+            sample = self._sample(name, bytes_left)
+            changes += sample
+            bytes_left -= len(orjson.dumps(sample))
         effect.direct = bool(effect.virtual) and any(
             all(type(self._table_cache.get(name)) is Virtual for name in target)
             for target in self._targets
@@ -357,10 +376,8 @@ class Effects:
                 listed = effect.indexes if table.is_index else effect.reload
                 listed += [] if table.name in listed else [table.name]
                 return []
-            if table is None or name in self._unrecorded:
+            if table is None or name in self._truncated:
                 raise Unrecordable
-            if name in self._selected and "_rowid_" in table.sql.lower():
-                raise Unrecordable  # A column may have that name.
             changes, moved = self._changes(table)
         except (Unrecordable, *_FAULTS):
             effect.tables[name] = Counts(*self._counts[name])
@@ -372,9 +389,28 @@ class Effects:
             effect.tables[name] = Counts(inserted, updated, deleted, moved)
         return changes
 
+    def _sample(self, name: str, max_bytes: int) -> list[Row]:
+        """Return the first changed rows of a table whose rows are too many, in at most
+        ``max_bytes`` of JSON. The list is empty if its rows cannot be recorded at all."""
+        table = self._table_cache.get(name)
+        if not isinstance(table, Table):
+            return []
+        for count in _SAMPLES:
+            del self._events[name][count:]
+            self._held_bytes = 0
+            with suppress(Unrecordable, *_FAULTS):
+                changes, _ = self._changes(table)
+                if len(orjson.dumps(changes)) <= max_bytes:
+                    return changes
+        return []
+
     def _changes(self, table: Table) -> tuple[list[Row], int]:
         """Compare the touched rows of a table with what they were. Returns the changes, and how
         many rows have got another key. Raises :class:`Unrecordable`."""
+        if table.name in self._unrecorded:
+            raise Unrecordable
+        if table.name in self._selected and "_rowid_" in table.sql.lower():
+            raise Unrecordable  # A column may have that name.
         touched = self._touched(table)
         by = (table.rowid,) if table.rowid else table.key
         places = {place: [value for _, value in place] for place in touched.before}

@@ -406,6 +406,20 @@ def test_R36_remembered_caller_is_checked_again_when_its_token_generation_is_evi
     assert "revoked" in problem(lambda: of(made, issued))
 
 
+def test_token_of_another_issuer_is_not_revoked_when_a_header_names_its_database() -> None:
+    """The gateway to which a call is forwarded sees only that its caller has an incarnation."""
+
+    async def describe(*_request: Any) -> Described:
+        raise AssertionError
+
+    made = Callers(WorkerConfig({}, issuers=(SHARED,)), Clock(), describe)
+    made.described(Described(None, "incarnation", "active", token_generation=1))
+    call = Call(of(made, token()), "", "sql", b"", 1, 1)
+    bound = call.with_headers({b"x-torpor-database-id": b"incarnation"})
+    assert not bound.caller.reaches("another")
+    made.checked(bound.caller).check()
+
+
 def test_R36_token_is_not_cached_if_its_signing_key_is_replaced_during_its_check() -> None:
     database = Described(None, "incarnation", "active", 0)
 

@@ -72,7 +72,7 @@ async def test_cors_allows_only_the_configured_origins() -> None:
     async with gateway(origins=(SITE,)) as world, world.client() as client:
         node_requests = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
         node_requests["Access-Control-Request-Headers"] = (
-            "authorization, content-type, idempotency-key"
+            "authorization, content-type, idempotency-key, x-torpor-database-id"
         )
         preflight = hardened(await client.options("/v1/database/query", headers=node_requests))
         assert preflight.status_code == 200

@@ -68,7 +68,13 @@ class Logged:
         ]
 
     def revert(
-        self, index: int, *, skip: bool = False, dry_run: bool = False, batch: range | None = None
+        self,
+        index: int,
+        *,
+        skip: bool = False,
+        dry_run: bool = False,
+        batch: range | None = None,
+        rows: int | None = None,
     ) -> Reverted:
         """Take the steps of :mod:`runtime.gateway.api.revert`. The writes in ``batch`` share one
         position with this one, so there are no states between them. Raises :class:`Rejected`."""
@@ -95,7 +101,7 @@ class Logged:
                 at = reverts.order_of(pending.next)[0].index
                 around = (batch.start, batch.stop) if at == index else (at, at + 1)
                 _, pending = run(reverts.Compare(pending.next), reverts.Pending, around)
-            reply, reverted = run(reverts.Apply(skip, dry_run), Reverted)
+            reply, reverted = run(reverts.Apply(skip, dry_run, rows), Reverted)
             assert not (dry_run and reply.changes)
             for statements in session.batches(reply, self.replica.writer_state):
                 assert self.replica.apply(statements)

@@ -7,8 +7,10 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import astuple
 
+from runtime.common.operations.changes import Preview
 from runtime.common.sql.messages import Counts, SandboxJob
-from runtime.sandbox.session import runner
+from runtime.sandbox.session import effects, runner
+from runtime.sandbox.session.effects import Effects
 from tests.common.pages.replica import request, rows_of
 from tests.node.changes.logged import Logged, logged, numbers, script_request
 from torpor import Change
@@ -156,6 +158,30 @@ def test_small_update_of_many_pages_is_recorded(db: Logged) -> None:
 
 
 # Dry runs.
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("rows", "size"), [(3000, 1), (300, 1000)], ids=["rows", "bytes"])
+def test_previews_count_all_of_too_many_rows_and_list_the_first(
+    monkeypatch: pytest.MonkeyPatch, rows: int, size: int
+) -> None:
+    enlarge = Effects.enlarge
+    monkeypatch.setattr(effects, "_EVENTS", 1000)
+    monkeypatch.setattr(Effects, "enlarge", lambda self, *_: enlarge(self, 1000, 600_000))
+    with logged() as db:
+        for table in "ab":
+            fill = f"{numbers(rows)} INSERT INTO {table} SELECT i, format('%.{size}c', 'x') FROM n"
+            db.write(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, v); {fill}")
+        script = "DELETE FROM a; DELETE FROM b"
+        of_write = db.dry_run(script)
+        of_revert = db.revert(db.write(script), dry_run=True).preview
+    assert isinstance(of_revert, Preview)
+    for preview, counts in ((of_write, (0, 0, rows)), (of_revert, (rows, 0, 0))):
+        assert any(change.op == "reload" for change in preview.changes)
+        for table in "ab":
+            assert astuple(preview.tables[table]) == counts
+            listed = [it.row or it.old for it in preview.changes if it.table == table]
+            assert listed[:100] == [{"id": n, "v": "x" * size} for n in range(1, 101)]
 
 
 @pytest.mark.slow

@@ -22,10 +22,11 @@ from runtime.cli.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.fork_server import run_command
+from tests.gateway.gateway_world import NO_TLS
 from tests.launcher import APP, Node, blocking, blocking_cluster
 from tests.node.changes.logged import numbers
 from tests.node.changes.mirror import Mirror
-from tests.waits import inspected, until_asleep, until_leader
+from tests.waits import inspected, until, until_asleep, until_leader
 from torpor import (
     Change,
     Client,
@@ -281,6 +282,82 @@ def test_dry_run_shows_the_rows_on_every_node_and_changes_nothing(
     assert database.query("SELECT * FROM t").rows == ((big, "x"),)
     with pytest.raises(NoSuchDatabase):
         clients[0].database("never").dry_run(TABLE)
+
+
+def send(node: Node, path: str, database_id: str, **body: Any) -> httpx.Response:
+    headers = {"authorization": f"Bearer {node.key}", "x-torpor-database-id": database_id}
+    url = f"{node.gateway}/v1/database/{path}"
+    if path in ("info", "history", "export", "changes"):
+        return httpx.get(url, params=body, headers=headers, verify=NO_TLS)
+    if path == "import":
+        return httpx.post(url, params=body, content=b"x", headers=headers, verify=NO_TLS)
+    return httpx.post(url, json=body, headers=headers, verify=NO_TLS)
+
+
+def test_request_with_the_id_of_a_dropped_database_has_no_effect_on_any_node(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    database = created(clients[0], "again")
+    old_id = database.info().id
+    requests: dict[str, dict[str, Any]] = {
+        "sql": {"sql": "CREATE TABLE u (a)"},
+        "query": {"sql": "SELECT 1", "wake": "never"},
+        "transaction": {"queries": ["CREATE TABLE u (a)"]},
+        "session": {"queries": ["CREATE TABLE u (a)"], "missing_is_empty": True},
+        "fork": {"name": "again-fork"},
+        "bookmark": {"name": "mark"},
+        "revert": {"position": "1.1"},
+        "import": {"replace": True},
+    }
+    others = ("info", "history", "export", "changes", "create-token", "revoke-tokens")
+    requests |= {path: {} for path in (*others, "create", "drop")}
+
+    def check_all_fail() -> None:
+        for node, (path, body) in itertools.product(nodes, requests.items()):
+            problem = send(node, path, old_id, database="again", **body).json()
+            assert problem["type"].endswith(":no-such-database"), (path, problem)
+            assert "token" not in problem["detail"]
+
+    for node in nodes:
+        write = "INSERT INTO t (v) VALUES (1)"
+        send(node, "sql", old_id, database="again", sql=write).raise_for_status()
+    send(nodes[1], "fork", old_id, database="again", name="again-copy").raise_for_status()
+    send(nodes[1], "drop", old_id, database="again").raise_for_status()
+    for client in clients:
+        until(lambda client=client: "again" not in client.list())
+    check_all_fail()
+    assert "again" not in clients[0].list()
+    created(clients[0], "again")
+    check_all_fail()
+    epoch = hibernate(nodes, "again")
+    check_all_fail()
+    assert blocking(until_asleep, nodes, "again")["epoch"] == epoch
+    assert len(database.history().entries) == 1
+
+    token = database.create_token().text
+    headers = {"authorization": f"Bearer {token}"}
+    for database_id, status in ((old_id, 404), (database.info().id, 403)):
+        headers["x-torpor-database-id"] = database_id
+        body = {"database": "again", "name": "again"}
+        url = f"{nodes[0].gateway}/v1/database/fork"
+        assert httpx.post(url, json=body, headers=headers).status_code == status
+
+
+def test_revert_has_a_preview_and_checks_its_rows_on_every_node(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    database = created(clients[0], "reviewed")
+    database.execute("INSERT INTO t VALUES (1, 'x')")
+    body = {"database": "reviewed", "position": database.history().entries[0].position}
+    database_id = database.info().id
+    for node in nodes:
+        preview = send(node, "revert", database_id, **body, dry_run=True).json()["preview"]
+        assert preview["tables"] == {"t": {"inserted": 0, "updated": 0, "deleted": 1}}
+        assert preview["changes"][0]["old"] == {"id": 1, "v": "x"}
+        assert send(node, "revert", database_id, **body, rows=2).status_code == 409
+    reverted = send(nodes[0], "revert", database_id, **body, rows=1).json()
+    assert (reverted["rows"], "preview" in reverted) == (1, False)
+    assert database.query("SELECT * FROM t").rows == ()
 
 
 @pytest.mark.parametrize("kind", ["token", "key"])

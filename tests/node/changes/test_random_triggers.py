@@ -154,7 +154,7 @@ def check_rejection(rejected: Rejected, *, is_usual: bool, skip: bool) -> None:
     if "other requests at its position" in str(rejected):
         return
     assert rejected.type == "conflict"
-    if "--skip-conflicts" in str(rejected):
+    if "skip the conflicts" in str(rejected):
         assert not skip
     else:
         assert not is_usual, rejected

@@ -10,7 +10,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
+from msgspec import UNSET
+from msgspec.structs import astuple, replace
 
+from runtime.common.operations.changes import Preview
 from runtime.sandbox.session import effects
 from runtime.sandbox.session.revert.steps import Revert
 from tests.common.sql.database import plain
@@ -406,7 +409,8 @@ def play(db: Logged, case: Case) -> int:
 def test_revert_gives_the_rows_of_sqlite_without_the_wrong_write(db: Logged, case: Case) -> None:
     wrong = play(db, case)
     with_wrong_write = db.select(case.expected)
-    assert db.revert(wrong, dry_run=True) == db.revert(wrong)
+    tried = db.revert(wrong, dry_run=True)
+    assert replace(tried, preview=UNSET) == db.revert(wrong, rows=tried.rows)
     with closing(plain()) as oracle:
         oracle.execute(";".join((case.setup, *case.later))).fetchall()
         assert db.select(case.expected) == oracle.execute(case.expected).fetchall()
@@ -459,6 +463,25 @@ def test_write_and_its_revert_cancel_each_other(db: Logged) -> None:
     assert db.select("SELECT name FROM users WHERE role = 'admin'") == [("bo",)]
     with pytest.raises(Rejected, match=r"already reverted, by the one at 1\.6"):
         db.revert(first)
+
+
+def test_dry_run_previews_the_rows_that_it_does_not_skip(db: Logged) -> None:
+    setup = (
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, v); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)"
+    )
+    wrong = "UPDATE t SET v = 0 WHERE id < 3; DELETE FROM t WHERE id = 3"
+    index = play(db, Case(setup, wrong, ["UPDATE t SET v = 9 WHERE id = 2"], ""))
+    preview = db.revert(index, skip=True, dry_run=True).preview
+    assert isinstance(preview, Preview)
+    assert [astuple(change)[2:] for change in preview.changes] == [
+        ({"id": 1}, {"v": 1}, {"v": 0}),
+        ({"id": 3}, {"id": 3, "v": 3}, None),
+    ]
+    assert astuple(preview.tables["t"]) == (1, 1, 0)
+    with pytest.raises(Rejected, match="is now 2, and not 3") as rejected:
+        db.revert(index, skip=True, rows=3)
+    assert rejected.value.type == "conflict"
+    assert db.select("SELECT * FROM t") == [(1, 0), (2, 9)]
 
 
 def test_skipped_row_takes_its_children_with_it_and_all_are_listed(db: Logged) -> None:

@@ -6,6 +6,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import httpx
 import pytest
 
 from runtime.common.machine.directories import Directories
@@ -61,6 +62,34 @@ async def test_forked_or_restored_database_first_starts_after_its_origin_has_exp
                 assert file.execute("SELECT n FROM t").fetchall() == [(1,)]
             await fill(node, name, 3)
             assert await node.rows(name, "SELECT n FROM t") == [{"n": 1}, {"n": 3}]
+
+
+@pytest.mark.long
+async def test_position_that_only_a_bookmark_keeps_can_be_read_forked_and_restored(
+    tmp_path: Path,
+) -> None:
+    async with single_node(tmp_path, history={"keep": "5s"}) as node, node.client() as client:
+
+        async def post(path: str, **body: str) -> httpx.Response:
+            return await client.post(f"/v1/database/{path}", json={"database": "users"} | body)
+
+        await fill(node, "users", 1)
+        kept = (await post("bookmark", name="one")).json()["position"]
+        await fill(node, "users", 2)
+        later = (await post("bookmark", name="two")).json()["position"]
+        await post("delete-bookmark", name="two")
+        await fill(node, "users", 3)
+        await sleep([node], "users")
+
+        async def has_expired() -> bool:
+            return (await post("query", sql="SELECT 1", at=later)).status_code == 404
+
+        await eventually(has_expired)
+        assert (await post("query", sql="SELECT n FROM t", at=kept)).json()["items"] == [{"n": 1}]
+        (await post("fork", name="fork", at=kept)).raise_for_status()
+        (await post("restore", at=kept)).raise_for_status()
+        for name in ("fork", "users"):
+            assert await node.rows(name, "SELECT n FROM t") == [{"n": 1}]
 
 
 @pytest.mark.parametrize(

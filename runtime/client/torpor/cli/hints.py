@@ -17,6 +17,7 @@ COMMANDS: Final = {
     "the baseline of the push": "torpor migrate push --baseline NAME",
     "an import of an earlier copy": "torpor import --replace",
     "create an operator key on a node": "torpor key create --scope operator",
+    "skip the conflicts": "--skip-conflicts",
     "Decommission it": "torpor node decommission",
     "force its retirement": "--force",
     "accept the loss of its writes": "--lose-writes",

@@ -87,13 +87,14 @@ def databases(
 
 def _list_dropped(admin: Admin, app: str | None, limit: int | None) -> None:
     dropped: list[dict[str, Any]] = admin.request("dropped", app=app)[:limit]
-    table = new_table("database", "dropped", "incarnation", "copies")
+    table = new_table("database", "dropped", "incarnation", "copies", "back as")
     for database in dropped:
         table.add_row(
             f"{database['app']}/{database['name']}",
             time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(database["dropped"])),
             database["incarnation"],
             "complete" if database["complete"] else "may lack writes",
+            database.get("back_as", ""),
         )
     admin.show(dropped, table)
 

@@ -51,8 +51,14 @@ def undrop(admin: Admin, database: str, into: str | None, **options: object) -> 
         except NodeRejected as error:
             if error.problem == "not-empty" and not options["replace"]:
                 raise Failed(f"{error.message} (--replace, or --into NAME)") from None
+            if error.problem == "no-such-database":
+                raise Failed(f"{error.message}; see torpor databases --dropped") from None
             raise
-    admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")
+    label = f"{named['app']}/{into or named['name']}"
+    lines = [f"{label}: {answer['detail']}"]
+    if undo := answer.get("undo"):
+        lines.append(f"to undo this: {admin.command_line('restore', label, '--at', undo)}")
+    admin.show(answer, *lines)
 
 
 @click.command("recover")

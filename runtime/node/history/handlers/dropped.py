@@ -212,8 +212,9 @@ class Dropped(Service):
             return self.notes[key]
         files = self._directories.replica(action.internal, key)
         note = Note(name.app, name.name, action.internal, key, clock.latest(), 0)
-        with suppress(OSError):
-            note = replace(note, size=wal.size(files))
+        if action.log != "unstarted":  # Otherwise any files are those of an earlier generation.
+            with suppress(OSError):
+                note = replace(note, size=wal.size(files))
         if record is not None:
             note = replace(
                 note,
@@ -277,6 +278,8 @@ class Dropped(Service):
             if (unstarted := note.unstarted) is not None:
                 history.begin(unstarted)
                 end = LogEnd(unstarted.number, 0, unstarted.index)
+                with suppress(HistoryError, OSError):
+                    note = replace(note, size=self._histories.measure(note.incarnation, unstarted))
             elif number := self._directories.generation(files):
                 end = history.keep_tail(files, number)
             if end is None or unstarted is not None:
@@ -326,12 +329,29 @@ class Dropped(Service):
 
     @handles(operations.DROPPED)
     async def listed(self, arguments: OfApp) -> list[dict[str, str | int]]:
+        all_dropped = await self.everywhere(arguments.app)
+        back_as = self._back_as(map(latest, all_dropped))
         return [
             {"app": note.app, "name": note.name, "incarnation": note.incarnation}
-            | {"dropped": int(note.time), "size": note.size, "complete": newest(notes)[1]}
-            for notes in await self.everywhere(arguments.app)
+            | {"dropped": int(note.time), "size": _size(notes), "complete": newest(notes)[1]}
+            | {"back_as": back_as.get(note.incarnation, "")}
+            for notes in all_dropped
             for note in [latest(notes)]
         ]
+
+    def _back_as(self, dropped: Iterable[Note]) -> dict[str, str]:
+        """Return the name of the existing database that each of these was brought back as, if there
+        is one, by the incarnation of the dropped one."""
+        names = {note.incarnation: note.name for note in dropped}
+        back_as: dict[str, str] = {}
+        for record in self._node.state.records.values() if names else ():
+            name = record.creation.name
+            for origin in (record.creation.origin, record.generation.origin):
+                # A fork has its source as its origin too, but neither the source's name, nor the
+                # term with which the source's log has ended.
+                if origin.history in names and (origin.term or names[origin.history] == name):
+                    back_as[origin.history] = name
+        return back_as
 
     @handles(operations.UNDROP)
     async def undrop(self, arguments: operations.Undrop, request: Request) -> dict[str, str]:
@@ -352,7 +372,7 @@ class Dropped(Service):
                 "unavailable",
             )
         sources = tuple(sorted(notes, key=lambda peer: notes[peer].end != end))
-        size = max(note.size for note in notes.values())
+        size = _size(notes)
         origin = Origin(note.incarnation, end.position, end.term)
         replicas = note.replicas if note.replicas <= len(self._node.live()) else 0
         incarnation, undo = await self._origins.put(
@@ -369,17 +389,14 @@ class Dropped(Service):
                     0, number, incarnation, note.sleep_after, 0, max_size=note.max_size
                 )
             )
-            detail += (
-                "; its settings were not restored, so repeat `torpor set`" if answer.problem else ""
-            )
+            if answer.problem:
+                detail += "; set its time until hibernation and its size limit again"
         if not undo and replicas != note.replicas:
             detail += f"; it had {note.replicas} replicas, for which too few nodes are up"
         detail += "" if complete else "; writes that only the missing members had are lost"
-        detail += (
-            f"; to undo this: torpor restore {arguments.app}/{name} --at {undo}" if undo else ""
-        )
+        detail += f"; a restore to {undo} undoes this" if undo else ""
         await self._origins.serving.until_served(incarnation, detail, size)
-        return {"detail": detail}
+        return {"detail": detail, "undo": undo}
 
     async def _notes_to_undrop(self, arguments: operations.Undrop) -> Notes:
         """Return the members' notes about the dropped database that the request names, waiting a
@@ -410,15 +427,18 @@ class Dropped(Service):
             await trio.sleep(_POLL_S)
         if not candidates:
             raise Rejected(
-                f"no live node has a dropped {arguments.app}/{arguments.name}; "
-                "see torpor databases --dropped",
-                "no-such-database",
+                f"no live node has a dropped {arguments.app}/{arguments.name}", "no-such-database"
             )
         if len(candidates) > 1:
             raise Rejected(
                 f"name the incarnation that you want: {_choices(candidates)}", "conflict"
             )
         return candidates[0]
+
+
+def _size(notes: Notes) -> int:
+    """Return the bytes of a dropped database. A member that was behind has noted fewer, or none."""
+    return max(note.size for note in notes.values())
 
 
 def _choices(candidates: Iterable[Notes]) -> str:

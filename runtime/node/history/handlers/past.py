@@ -227,6 +227,9 @@ class Past(Service):
     ) -> operations.Resolved:
         record = request.record
         position = _bookmarked(record, arguments.name)
+        if arguments.position and parse_position(arguments.position, "position") != position:
+            detail = f"nothing was deleted, because the bookmark has been moved to {position}"
+            raise Rejected(detail, "conflict")
         await self._set(record.incarnation, arguments.name, None)
         return _audited(request, operations.Resolved(record.incarnation, str(position)))
 

@@ -297,8 +297,8 @@ class Revert:
     # Putting rows back.
 
     def apply(self, step: Apply, cookie: int, *, foreign_keys: bool) -> Reverted:
-        """Commit the revert, unless it is a dry run. ``foreign_keys`` says whether the database
-        enforces them. After an error the caller has to roll back."""
+        """Commit the revert. ``foreign_keys`` says whether the database enforces them. The caller
+        has to discard the commit of a dry run, and to roll back after an error."""
         db = self._db
         assert not self._pending
         self._check_later_writes(cookie)
@@ -319,9 +319,12 @@ class Revert:
         has_old_bytes = result is not None and untouched >= {*self._effect.virtual}
         if result is None:
             result = self._put_back(set(), skip=step.skip_conflicts, foreign_keys=foreign_keys)
-        if step.dry_run:
-            db.execute("ROLLBACK")
-            return result
+        if step.rows not in (None, result.rows):
+            raise Failed(
+                "conflict",
+                f"nothing was changed, because the number of rows to put back is now "
+                f"{result.rows}, and not {step.rows}: review the revert again",
+            )
         db.execute("COMMIT")
         (effects,) = self._changed.recorders
         effects.reverts = "" if result.skipped_rows else self._target.name
@@ -449,7 +452,7 @@ class Revert:
         raise Failed(
             "conflict",
             f"nothing was changed, because {first.table} {key} {first.cause}{more}: "
-            "--skip-conflicts puts back the other rows, and lists those that it leaves out",
+            "skip the conflicts to put back only the other rows",
         )
 
     def _count(self, condition: str) -> int:
