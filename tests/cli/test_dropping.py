@@ -54,7 +54,7 @@ async def test_R8_dropped_database_is_not_found_until_undrop_restores_it(
         code, text = await torpor(w, "undrop", name, *first)
         assert (code, "exists" in text, "--replace" in text) == (1, True, True), text
         code, text = await torpor(w, "undrop", name, *first, "--replace")
-        assert (code, "to undo this: torpor restore" in text) == (0, True), text
+        assert (code, f" restore {name} --at " in text) == (0, True), text
         assert await w.rows("orders", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
 
 
