@@ -55,6 +55,11 @@ async function queryAll(query, signal, progress) {
   return { results, total: results.length };
 }
 
+/** @param {string} text A pattern, or APP/PATTERN. */
+function checkPattern(text) {
+  return text.split("/", 2).map(checkLength).find(Boolean) ?? "";
+}
+
 /** @param {HTMLFormElement} form */
 function valuesOf(form) {
   return /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
@@ -93,7 +98,7 @@ export function Across() {
           defaultValue=${draft.sql} required spellcheck=${false} />
         <div class="row fields">
           ${viewer.operator && html`<${AppField} initial=${draft.app} />`}
-          <${Field} label="Databases" name="match" initial=${draft.match ?? "*"} check=${checkLength} required />
+          <${Field} label="Databases" name="match" initial=${draft.match ?? "*"} check=${checkPattern} required />
           <${Button} type="submit" kind="primary" icon="Play">Run<//>
         </div>
       </form>

@@ -110,7 +110,7 @@ function compared(value, otherValue) {
   const own = cell(value);
   const other = cell(otherValue);
   if (own.type !== other.type && own.type !== "null" && own.type !== "blob") {
-    return html`<small>${own.type}</small> ${brief(own)}`;
+    return html`${brief(own)} <small>(${own.type})</small>`;
   }
   if (own.type !== other.type || !["text", "blob"].includes(own.type) || !own.text) {
     return brief(own);

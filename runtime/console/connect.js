@@ -44,7 +44,7 @@ export function Connect({ db, cluster }) {
       verb: "Create",
       body: html`<${Choice} label="Scope" name="scope" options=${SCOPES} /><${RowLimit} /><${Expiry} />`,
       submit({ scope, row_limit: limit, expires }) {
-        const seconds = expires === "0" ? null : Math.floor(expires - Date.now() / 1000) - 1;
+        const seconds = expires === "0" ? null : Math.ceil(expires - Date.now() / 1000);
         return db.post("create-token", { scope, row_limit: Number(limit), expires_in: seconds });
       },
     });

@@ -94,10 +94,12 @@ export function ValueInput({ label, entry, onChange, kinds, usual, remark, place
   } else if (hasText) {
     absent = entry.kind === "number" ? "" : "empty";
   }
-  const tone = problem ? "bad" : shown.warns && "warn";
+  // A field that is still empty blocks its form too, but the viewer has made no mistake.
+  const isWrong = problem !== "" && entry.text !== "";
+  const tone = isWrong ? "bad" : shown.warns && "warn";
   return html`
     <div class="value">
-      <textarea id=${id} ref=${input} aria-label=${label} aria-describedby=${remarkId} aria-invalid=${!!problem}
+      <textarea id=${id} ref=${input} aria-label=${label} aria-describedby=${remarkId} aria-invalid=${isWrong}
         rows="1" value=${hasText ? entry.text : ""} placeholder=${absent} onInput=${typed} onKeyDown=${submitOnEnter}
         autocomplete="off" autocapitalize="off" spellcheck=${false} />
       <select aria-label=${`Type of ${label}`} value=${entry.kind} onChange=${chosen} disabled=${kinds.length < 2}>

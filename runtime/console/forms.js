@@ -7,7 +7,7 @@ import { html, useId, useLayoutEffect, useRef, useState } from "./vendor/core.js
 
 /** @typedef {(text: string) => string} Check */
 
-const LONGEST_TEXT = 128;
+const LONGEST_TEXT = 63; // The limit of all names and patterns.
 
 /** @type {Check} */
 export function checkLength(text) {

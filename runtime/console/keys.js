@@ -32,15 +32,17 @@ export function RowLimit() {
 }
 
 /**
- * The choice `expires`, in Unix seconds or 0. Nothing may outlive the viewer's key. The times are
- * fixed when the form opens, so that a repeated request is the same.
+ * The choice `expires`, in Unix seconds or 0. The times are fixed when the form opens, so that a
+ * repeated request is the same.
+ * @param {{latest?: number}} props When the viewer's key expires, if that is a limit.
  */
-export function Expiry() {
+export function Expiry({ latest }) {
   const [now] = useState(Math.floor(Date.now() / 1000));
   let options = LIFETIMES.map(([seconds, text]) => [seconds && now + seconds, text]);
-  if (viewer.expires) {
-    options = options.filter(([time]) => time && Number(time) < viewer.expires);
-    options.unshift([viewer.expires, `With your own key, on ${moment(viewer.expires)}`]);
+  if (latest) {
+    options = options.filter(([time]) => time && Number(time) < latest);
+    const own = [latest, `With your own key, on ${moment(latest)}`];
+    options = latest < now + 30 * DAY ? [own, ...options] : [...options, own];
   }
   return html`<${Choice} label="Expires after" name="expires" options=${options} />`;
 }
@@ -67,7 +69,7 @@ function KeyFields() {
       <${Field} label="Databases" name="databases" initial="*" hint="A name, or a pattern such as t-*" check=${checkLength} required />`
     }
     ${scope === "write" && html`<${RowLimit} />`}
-    <${Expiry} />`;
+    <${Expiry} latest=${viewer.operator ? 0 : viewer.expires} />`;
 }
 
 async function create() {

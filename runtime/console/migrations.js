@@ -26,7 +26,7 @@ import { html, useState } from "./vendor/core.js";
  * @typedef {{database: string, error: string}} Failure
  * @typedef {{app: string, match: string, push: string, state: keyof typeof STATES, detail: string,
  *   migrations: string[], first: number, previous: number, databases: number, current: number,
- *   unknown: number, failed: number, failures: Failure[],
+ *   unknown: number, failed: number, failures: Failure[], withdrawn: string[],
  *   schemas: {number: number, databases: number}[]}} MigrationSet
  * @typedef {{set: MigrationSet, onChange: () => void}} SetProps
  */
@@ -87,27 +87,33 @@ function Rollout({ set, onChange }) {
 }
 
 /**
+ * Returns the migrations that the last push has added. A squash adds none, and cannot be undone.
+ * @param {MigrationSet} set
+ */
+function pushedOf({ migrations, previous, first }) {
+  return migrations.slice(Math.max(0, previous + 1 - first));
+}
+
+/**
  * Opens the dialog that undoes the push that `set` shows. The gateway rejects the request if another
  * push has landed meanwhile.
  * @param {MigrationSet} set
  */
 function undo(set) {
   const { app, match, push } = set;
-  const names = set.migrations.slice(Math.max(0, set.previous + 1 - set.first));
   const isRepeated = set.state === "undone";
+  const names = isRepeated ? set.withdrawn : pushedOf(set);
+  const effect = isRepeated
+    ? `This push is withdrawn, but is still applied to ${counted(set.failed, "database")}. This tries again to restore those.`
+    : `This withdraws ${counted(names.length, "migration")}, and restores each migrated database to its state just before.`;
   return prompt({
     title: `Undo the push to ${titleOf(set)}`,
     verb: "Undo",
     danger: true,
     type: titleOf(set),
     body: html`
-      ${
-        isRepeated
-          ? html`<p>The push is withdrawn, but is still applied to ${counted(set.failed, "database")}. This tries again to restore those.</p>`
-          : html`
-          <p>This withdraws ${counted(names.length, "migration")}, and restores each database that has them to its state just before.</p>
-          <div class="code"><pre>${visible(names.join("\n"), true)}</pre></div>`
-      }
+      <p>${effect}</p>
+      <div class="code"><pre>${visible(names.join("\n"), true)}</pre></div>
       <${Checkbox} name="force">Also restore the databases that were written to since. <b>That discards those writes.</b><//>`,
     async submit({ force }, intent) {
       const body = { app, match, push, force: !!force };
@@ -132,10 +138,11 @@ function Actions({ set, onChange }) {
     onChange();
   }
 
+  const canUndo = !state.startsWith("undo") && pushedOf(set).length > 0;
   const canResume = state === "paused" || (state === "done" && failed > 0);
   return html`
     <div class="row">
-      ${!state.startsWith("undo") && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo<//>`}
+      ${canUndo && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo<//>`}
       ${state === "undone" && failed > 0 && html`<${Button} kind="primary" icon="Undo2" onClick=${undoClicked}>Finish the undo<//>`}
       ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}
       ${state === "paused" && failed > 0 && html`<${Button} onClick=${() => order("resume", { force: true })}>Resume past failures<//>`}

@@ -84,7 +84,7 @@ function Backup({ cluster }) {
     unknown.length ? ["Backup lag", "Unknown", `on ${unknown.join(", ")}`] : ["Backup lag", lag < 1 ? "Under 1 s" : span(lag)],
     tested.length
       ? ["Last restore test", failed ? "Failed" : skipped ? "Skipped" : "Passed", since(Math.max(...tested.map((node) => node.tested_at)))]
-      : ["Last restore test", skipped ? "Skipped" : "None", "since the nodes started"],
+      : ["Last restore test", skipped ? "Skipped" : "None", nodes.every((node) => node.responds) ? "since the nodes started" : "on the nodes that respond"],
   ]} />`;
 }
 

@@ -175,10 +175,10 @@ function Structure({ db, table, columns, address }) {
     <div class="padded">
       <div class="card">
         <${List} label="Columns" rows=${columns} columns=${[
-          ["Column", (one) => visible(one.name), "mono name"],
+          ["Column", (one) => visible(one.name), "mono fill"],
           ["Type", (one) => visible(one.type), "mono dim name"],
           ["Default", (one) => visible(one.fallback ?? ""), "mono dim name"],
-          ["Constraints", constraints, "fill"],
+          ["Constraints", constraints, "name"],
         ]} />
       </div>
       <${Pending} of=${definitions} />

@@ -15,6 +15,7 @@ import trio
 from playwright.sync_api import expect, sync_playwright
 
 from runtime.cli.spawned.cluster import node_rpc
+from tests.console.browser import add_filter
 from tests.console.console_world import program
 from tests.launcher import APP, cluster
 from tests.waits import until_asleep
@@ -83,11 +84,7 @@ def photograph(gateway: str, key: str) -> None:
         page = browser.new_page(viewport={"width": 1440, "height": 734}, device_scale_factor=1.5)
         page.goto(f"{gateway}/console/#key={key}")
         page.get_by_role("link", name=f"{APP}/acme").click()
-        page.get_by_role("button", name="Filter").click()
-        page.get_by_label("Column").select_option("plan")
-        page.get_by_label("Operator").select_option("is not")
-        page.get_by_label("Value").fill("free")
-        page.get_by_role("button", name="Apply").click()
+        add_filter(page, 4, "is not", "free")
         page.get_by_role("columnheader", name="created_at").click()
         expect(page.locator(".pager")).to_contain_text("of 1,6")
         expect(page.locator(".grid")).to_have_attribute("aria-busy", "false")

@@ -6,116 +6,47 @@ import re
 import sqlite3
 import subprocess
 import sys
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
-from attrs import frozen
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, expect
 
 from runtime import __version__
-from runtime.cli.spawned.cluster import node_rpc
 from runtime.gateway.api.console import FILES
 from tests.cluster.actions import die
-from tests.console.browser import chromium, console, expect_column, press, tab_to, visit
+from tests.console.browser import (
+    add_filter,
+    choose,
+    console,
+    enter,
+    expect_column,
+    labelled,
+    open_row,
+    press,
+    run,
+    submit,
+    tab_to,
+    visit,
+    write,
+)
 from tests.console.console_world import add_sleepers, until_metrics
+from tests.console.site import SHOP, Site
 from tests.examples.project import project
-from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster
-from tests.waits import inspected, until_asleep, until_named
+from tests.launcher import APP, ELSE, blocking, blocking_cluster
+from tests.waits import until_asleep, until_named
 
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 PHONE: dict[str, Any] = {"viewport": {"width": 360, "height": 740}, "color_scheme": "dark"}
-SHOP = """
-CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, plan TEXT);
-INSERT INTO customers VALUES (1, 'Ada', 'pro'), (2, 'Bo', NULL), (3, 'Cy', 'free');
-CREATE TABLE orders (id INTEGER PRIMARY KEY, customer REFERENCES customers, cents INTEGER);
-WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120)
-INSERT INTO orders SELECT i, 1 + i % 3, i * 37 % 11 FROM n;
-CREATE VIEW pairs AS SELECT a.id FROM orders AS a, orders AS b, orders AS c"""
-
-
-@frozen
-class Site:
-    cluster: list[Node]
-    gateway: int = 0
-    """The node whose gateway is used."""
-
-    @property
-    def url(self) -> str:
-        return self.cluster[self.gateway].gateway
-
-    def rpc(self, do: str, **arguments: Any) -> Any:
-        return blocking(node_rpc, self.cluster[0], do, **arguments)
-
-    def key(self, scope: str, app: str = APP) -> str:
-        return self.rpc("key create", scope=scope, app="" if scope == "operator" else app)["key"]
-
-    def execute(self, database: str, sql: str, *args: object, app: str = APP) -> None:
-        blocking(self.cluster[0].execute, database, sql, [*args], app)
-
-    def hibernate(self, database: str) -> None:
-        self.rpc("sleep", app=APP, name=database)
-        blocking(until_asleep, self.cluster, database, sealed=True)
-
-    def state(self, database: str) -> tuple[str, int]:
-        """Return the database's phase and epoch. A wake changes them, even if the database
-        hibernates again."""
-        found = blocking(inspected, self.cluster[0], database)
-        return found["phase"], found["epoch"]
-
-    def query(self, key: str, database: str, **more: object) -> httpx.Response:
-        body = {"database": database, "sql": "SELECT 1"} | more
-        headers = {"Authorization": f"Bearer {key}"}
-        return httpx.post(f"{self.url}/v1/database/query", json=body, headers=headers, timeout=60)
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as it:
-        yield it
-
-
-@pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """One node, on which the database ``shop`` hibernates."""
-    with blocking_cluster(
-        tmp_path_factory.mktemp("console"), 1, hibernation_timeout="1h"
-    ) as shared:
-        it = Site(shared)
-        it.execute("shop", SHOP)
-        it.hibernate("shop")
-        yield it
 
 
 def in_sqlite(sql: str) -> list[object]:
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.executescript(SHOP)
         return [value for (value,) in connection.execute(sql)]
-
-
-def add_filter(page: Page, column: int, operator: str, value: str | None = None) -> None:
-    press(page, "Filter")
-    page.get_by_label("Column").select_option(index=column - 1)
-    page.get_by_label("Operator").select_option(operator)
-    if value is not None:
-        page.get_by_label("Value").fill(value)
-    press(page, "Apply")
-
-
-def enter(page: Page, sql: str) -> None:
-    # Chromium would give a text that replaces a coloured one an inline style, and then block that.
-    page.get_by_role("textbox", name="SQL").press("Control+a")
-    page.keyboard.press("Backspace")
-    page.keyboard.insert_text(sql)
-
-
-def run(page: Page, sql: str) -> None:
-    enter(page, sql)
-    page.keyboard.press("Control+Enter")
 
 
 @pytest.mark.long
@@ -228,24 +159,6 @@ def test_missing_backup_is_a_problem_until_it_is_waived(browser: Browser, site: 
     assert site.rpc("figures")["backup_missing"] == 0
 
 
-@pytest.mark.long
-def test_backup_is_shown_with_its_lag_and_last_restore_test(
-    browser: Browser, tmp_path: Path
-) -> None:
-    (bucket := tmp_path / "bucket").mkdir()
-    (secret := tmp_path / "secret").touch(0o600)
-    secret.write_text("ab" * 32)
-    history = {"url": str(bucket), "secret_file": str(secret), "test_every": "1s"}
-    with blocking_cluster(tmp_path, 1, history=history) as shared:
-        site = Site(shared)
-        site.execute("users", "CREATE TABLE t (n)")
-        site.hibernate("users")
-        with console(browser, site.url, site.key("operator")) as page:
-            page.locator(".side").get_by_role("link", name="Nodes").click()
-            for text in (str(bucket), "1 of 1", "Under 1 s", "Passed"):
-                expect(page.locator(".stats")).to_contain_text(text)
-
-
 def test_hostile_names_and_values_are_shown_as_they_are(browser: Browser, site: Site) -> None:
     table, column = '<img src=x onerror=alert(1)>"; DROP TABLE t; --', "a\"' <b>?1 :x %s #&"
     quoted = ['"' + name.replace('"', '""') + '"' for name in (table, column)]
@@ -287,14 +200,13 @@ def test_hostile_names_and_values_are_shown_as_they_are(browser: Browser, site: 
         expect(page.locator("dialog pre").first).to_have_text(f"{'é' * 1000}end")
         page.keyboard.press("Escape")
 
-        for operator, typed, kinds in (
-            ("=", "9223372036854775807", ["integer"]),
-            ("=", "'9223372036854775807'", ["text"]),
-            ("=", "x'00ff'", ["blob"]),
-            ("is null", None, ["null"]),
-            ("contains", "' OR 1 --", []),
+        for operator, typed, kind, kinds in (
+            ("=", "9223372036854775807", "", ["integer"]),
+            ("=", "9223372036854775807", "Text", ["text"]),
+            ("=", "00ff", "Blob, in hex", ["blob"]),
+            ("contains", "' OR 1 --", "", []),
         ):
-            add_filter(page, 1, operator, typed)
+            add_filter(page, 1, operator, typed, kind)
             expect(page.locator(".pager")).to_contain_text(f"{len(kinds)} of {len(kinds)}")
             expect(cells).to_have_class(kinds)
             press(page, "Remove the filter")
@@ -315,7 +227,7 @@ def test_hostile_names_and_values_are_shown_as_they_are(browser: Browser, site: 
             ["-9223372036854775808", "2.0", f"97.7 KiB {'0' * 24}…"]
         )
         run(page, "SELECT 1; SELECT nope")
-        expect(page.get_by_role("alert")).to_contain_text("The statements before it have run")
+        expect(page.get_by_role("alert")).to_contain_text("Statement 2")
         page.get_by_role("link", name="History").click()
         expect(page.get_by_role("table", name="Writes")).to_contain_text("<img src=x")
         assert page.locator("main img, main script").count() == 0
@@ -345,7 +257,7 @@ def test_R67_console_finds_a_bad_write_forks_and_restores_before_it_and_undoes_t
 
         def just_before_the_mistake(verb: str) -> None:
             visit(page, f"/db/{APP}/cafe/history")
-            page.get_by_label("Search statements").fill("delete from")
+            write(page, "Search statements", "delete from")
             expect(page.locator("tbody pre")).to_have_text(["DELETE FROM t WHERE n = 1"])
             page.get_by_role("button", name=f"{verb} the state just before").click()
 
@@ -396,10 +308,10 @@ def test_wrong_drizzle_delete_with_a_cascade_is_found_and_reverted_after_good_wr
     project(tmp_path, site.cluster[0]).run("node wrong_delete.mjs blog")
     with console(browser, site.url, site.key("admin")) as page:
         visit(page, f"/db/{APP}/blog/history")
-        page.get_by_label("Search statements").fill("delete from")
+        write(page, "Search statements", "delete from")
         deletes = ['delete from "authors" where "authors"."team" = ?']
         expect(page.locator("tbody pre")).to_have_text(5 * deletes)
-        page.get_by_label("Least number of rows").fill("10")
+        write(page, "Least number of rows", "10")
         expect(page.locator(".counts")).to_have_text([re.compile(r"authors −98\s*posts −196")])
         press(page, "Review")
         expect(page.get_by_role("table", name="Changed rows")).to_contain_text("author 3")
@@ -419,73 +331,12 @@ def test_wrong_drizzle_delete_with_a_cascade_is_found_and_reverted_after_good_wr
         expect_column(page, 1, [99])
 
         visit(page, f"/db/{APP}/blog/history")
-        page.get_by_label("Search statements").fill("delete from")
-        page.get_by_label("Least number of rows").fill("10")
+        write(page, "Search statements", "delete from")
+        write(page, "Least number of rows", "10")
         expect(page.locator(".counts")).to_have_count(1)
         press(page, "Review")
         expect(page.locator("dialog")).to_contain_text("already reverted")
         expect(page.locator("dialog [type=submit]")).to_be_disabled()
-
-
-def test_rows_are_added_edited_and_deleted_in_the_grid_unless_they_have_changed(
-    browser: Browser, site: Site
-) -> None:
-    site.execute(
-        "pets",
-        "CREATE TABLE a (name TEXT, legs DEFAULT 4, note, twice AS (2 * legs));"
-        "INSERT INTO a VALUES ('Rex', 9e999, 'two' || char(10) || 'lines'), ('Tom', 0.1, x'00');"
-        "CREATE TABLE b (k TEXT PRIMARY KEY, v) WITHOUT ROWID; INSERT INTO b VALUES ('7', 1)",
-    )
-    with console(browser, site.url, site.key("write")) as page:
-
-        def choose(text: str, action: str) -> None:
-            page.locator(".grid td", has_text=text).first.dblclick()
-            press(page, action)
-            expect(page.locator("dialog.form")).to_be_visible()
-
-        visit(page, f"/db/{APP}/pets/tables")
-        press(page, "Add row")
-        page.get_by_label("name", exact=True).fill("O'Malley")
-        press(page, "Add")
-        expect_column(page, 4, ["Inf", 0.2, 8])
-        choose("Rex", "Edit")
-        expect(page.get_by_label("note")).to_be_disabled()
-        page.get_by_label("name", exact=True).fill("NULL")
-        press(page, "Save")
-        expect_column(page, 1, ["NULL", "Tom", "O'Malley"])
-        expect_column(page, 3, ["two↵lines", "1 B 00", "NULL"])
-
-        site.execute("pets", "UPDATE a SET legs = 3 WHERE name = 'Tom'")
-        choose("Tom", "Delete")
-        press(page, "Delete")
-        expect(page.get_by_role("alert")).to_contain_text("The row has changed meanwhile")
-        press(page, "Cancel")
-        choose("O'Malley", "Delete")
-        press(page, "Delete")
-        expect_column(page, 2, ["Inf", 3])
-
-        page.get_by_role("link", name="b", exact=True).click()
-        choose("7", "Edit")
-        page.get_by_label("v", exact=True).fill("'2'")
-        press(page, "Save")
-        expect(page.locator(".grid td")).to_have_class(["text", "text"])
-
-
-def test_typing_goes_into_the_field_that_was_clicked(browser: Browser, site: Site) -> None:
-    site.execute(
-        "clicked", "CREATE TABLE a (id TEXT PRIMARY KEY, note); INSERT INTO a VALUES ('k', 'old')"
-    )
-    with console(browser, site.url, site.key("write")) as page:
-        visit(page, f"/db/{APP}/clicked/tables")
-        page.locator(".grid td", has_text="old").dblclick()
-        press(page, "Edit")
-        page.get_by_label("note", exact=True).click()
-        page.keyboard.press("Control+a")
-        page.keyboard.type("new")
-        press(page, "Save")
-        expect(page.locator("dialog")).to_have_count(0)
-    stored = site.query(site.key("read"), "clicked", sql="SELECT id, note FROM a")
-    assert stored.json()["items"] == [{"id": "k", "note": "new"}]
 
 
 def test_grid_shows_jsonb_and_vectors_as_text_and_other_blobs_in_hex(
@@ -509,11 +360,10 @@ def test_grid_shows_jsonb_and_vectors_as_text_and_other_blobs_in_hex(
         values = ['jsonb {"é":[1,null]}', f"jsonb {whole[:256]}…"]
         values += ["1 B 00", "3 B 2b1378", "4 B 0000803f", "[1]"]
         expect_column(page, 2, values)
-        page.locator(".grid td", has_text="object").dblclick()
-        press(page, "Edit")
-        expect(page.get_by_label("value")).to_have_value(re.compile("^x'[0-9a-f]+'$"))
-        page.get_by_label("name", exact=True).fill("edited")
-        press(page, "Save")
+        open_row(page, "object", "Edit")
+        expect(labelled(page, "value")).to_have_value(re.compile("^[0-9a-f]+$"))
+        write(page, "name", "edited")
+        submit(page, "Save")
         expect(page.locator(".grid td").first).to_have_text("edited")
         expect_column(page, 2, values)
 
@@ -550,28 +400,6 @@ def test_programs_that_the_empty_console_shows_create_a_database(
             expect(page.get_by_role("link", name="first")).to_be_visible()
 
 
-def test_query_across_tenants_names_those_that_fail_and_its_result_is_downloaded(
-    browser: Browser, site: Site
-) -> None:
-    site.execute("all-1", "CREATE TABLE t (v); INSERT INTO t VALUES (9007199254740993), ('a,\"b')")
-    site.execute("all-2", "CREATE TABLE t (v); INSERT INTO t VALUES (NULL), ('')")
-    site.execute("all-3", "CREATE TABLE other (v)")
-    site.hibernate("all-2")
-    before = site.state("all-2")
-    with console(browser, site.url, site.key("admin")) as page:
-        page.get_by_role("link", name="Query all").click()
-        page.get_by_label("Databases", exact=True).fill("all-*")
-        page.get_by_label("SQL").fill("SELECT v FROM t")
-        page.keyboard.press("Control+Enter")
-        expect(page.locator("#summary")).to_have_text("4 rows from 2 databases")
-        expect(page.get_by_role("alert")).to_contain_text("all-3: no such table: t")
-        with page.expect_download() as download:
-            press(page, "Download as CSV")
-        lines = ["database,v", "all-1,9007199254740993", 'all-1,"a,""b"', "all-2,", 'all-2,""']
-        assert download.value.path().read_text().splitlines() == lines
-    assert site.state("all-2") == before
-
-
 def test_console_allows_exactly_what_the_key_of_its_user_allows(
     browser: Browser, site: Site
 ) -> None:
@@ -601,15 +429,15 @@ def test_console_allows_exactly_what_the_key_of_its_user_allows(
 
         owner.get_by_role("link", name="API keys").click()
         press(owner, "Create key")
-        owner.get_by_label("Scope").select_option("read")
+        choose(owner, "Scope", "Read only")
         press(owner, "Create")
         key = owner.locator("dialog pre").inner_text()
         press(owner, "Done")
         with console(browser, site.url) as guest:
-            guest.get_by_label("API key").fill(key[:-4] + "0000")
+            write(guest, "API key or token", key[:-4] + "0000")
             press(guest, "Sign in")
             expect(guest.get_by_role("alert")).to_contain_text("is not known")
-            guest.get_by_label("API key").fill(key)
+            write(guest, "API key or token", key)
             press(guest, "Sign in")
             guest.get_by_role("link", name="shop", exact=True).click()
             guest.get_by_role("link", name="SQL editor").click()
@@ -622,38 +450,6 @@ def test_console_allows_exactly_what_the_key_of_its_user_allows(
             press(owner, f"Revoke {key.split('_')[1]}")
             press(owner, "Revoke")
             expect(guest.locator(".sign-in")).to_contain_text("was revoked")
-
-
-@pytest.mark.long
-def test_R67_a_rollout_names_the_tenant_that_fails_and_is_undone(
-    browser: Browser, site: Site
-) -> None:
-    for name, rows in (("t-1", "(1)"), ("t-2", "(2)"), ("t-3", "(3), (3)")):
-        site.execute(name, f"CREATE TABLE t (n); INSERT INTO t VALUES {rows}")
-    files = {"0001_unique.sql": "CREATE TABLE IF NOT EXISTS t (n); CREATE UNIQUE INDEX u ON t (n);"}
-    site.rpc(
-        "migrate push", app=APP, match="t-*", files=files, baseline="none", force=True, eager=True
-    )
-    with console(browser, site.url, site.key("admin"), **PHONE) as page:
-        visit(page, "/migrations")
-        expect(page.get_by_role("progressbar")).to_have_attribute("aria-valuenow", "2")
-        expect(page.get_by_role("table", name="Migrations")).to_contain_text("2 of 3")
-        failures = page.get_by_role("table", name="Failures")
-        expect(failures).to_contain_text("SQLITE_CONSTRAINT_UNIQUE")
-        assert page.locator("main").evaluate("(it) => it.scrollWidth") == 360
-        expect(page.locator(".rollout h2")).to_contain_text("Done, with failures")
-        site.hibernate("t-3")
-        before = site.state("t-3")
-        failures.get_by_role("link", name="t-3").click()
-        expect_column(page, 1, [3, 3])
-        assert site.state("t-3") == before, "although it has a migration to catch up on"
-        visit(page, f"/db/{APP}/t-3/sql")
-        run(page, "DELETE FROM t WHERE rowid = 2")
-        expect(page.locator("#summary")).to_contain_text("1 row changed")
-        visit(page, "/migrations")
-        press(page, "Undo")
-        page.keyboard.type(f"{APP}/t-*\n")
-        expect(page.locator(".rollout h2")).to_contain_text("Undone")
 
 
 def test_only_the_consoles_own_files_need_no_key(site: Site) -> None:
@@ -694,7 +490,7 @@ def test_console_reads_through_any_node_without_a_wake_and_lists_a_dead_node_fir
             rows = page.get_by_role("table", name="Nodes").locator("tbody tr")
             expect(rows.locator("b")).to_have_text(["node2", "node0", "node1"])
             expect(rows.first).to_contain_text("Down")
-            expect(rows.locator("td:nth-child(6)")).to_have_text(["unknown", "0", "0"])
+            expect(rows.locator("td:nth-child(5)")).to_have_text(["unknown", "0", "0"])
             expect(rows.last).to_contain_text(__version__)
             blocking(shared[0].stop)
             expect(page.locator(".health")).to_have_text("No status")
@@ -712,7 +508,7 @@ def test_R62_R67_five_thousand_databases_are_listed_and_found(
         assert (metrics("databases"), len(metrics.samples)) == (5000, series)
         with console(browser, site.url, site.key("operator"), **PHONE) as page:
             expect(page.locator(".pager")).to_have_text("1–50 of 5,000")
-            page.get_by_label("Search databases").fill("d43")
+            write(page, "Search databases", "d43")
             for _ in range(2):
                 press(page, "Next page")
             expect(page.locator("tbody a")).to_have_text([f"old/d{n}" for n in range(4389, 4400)])
