@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import io
 from pathlib import Path
 from typing import Any
 
@@ -52,8 +53,19 @@ class Node(Admin):
         page = [failure for failure in FAILURES if failure["database"] > cursor][:100]
         return [STATUS | {"failures": page}]
 
-    def run(self, *words: str, typed: str = "") -> Result:
+    def run(self, *words: str, typed: io.BytesIO | None = None) -> Result:
         return CliRunner().invoke(migrate, words, typed, obj=self, catch_exceptions=False)
+
+
+class Terminal(io.BytesIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def test_undo_in_a_script_does_not_prompt() -> None:
+    node = Node()
+    node.run("undo", "--no-wait")
+    assert [undo["push"] for undo in node.undos] == ["seen"]
 
 
 @pytest.mark.parametrize(("typed", "pushes"), [("y\n", ["seen"]), ("n\n", []), ("", [])])
@@ -61,7 +73,7 @@ def test_undo_names_its_migrations_and_sends_their_push_once_confirmed(
     typed: str, pushes: list[str]
 ) -> None:
     node = Node()
-    result = node.run("undo", "--no-wait", typed=typed)
+    result = node.run("undo", "--no-wait", typed=Terminal(typed.encode()))
     assert "Withdraw 3_plans, 4_index from shop/t-*" in result.stderr
     assert [undo["push"] for undo in node.undos] == pushes
 

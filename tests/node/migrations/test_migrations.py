@@ -396,12 +396,12 @@ def test_R95_a_failure_pauses_the_rollout_and_an_undo_keeps_later_writes(fleet: 
     assert "3 of 3 databases have schema 2" in fleet.torpor("resume")
 
     fleet.database("t-3").execute("UPDATE users SET plan = 'paid'")
-    assert "! t-3: it has writes after the migration" in fleet.torpor("undo", "--yes", code=1)
+    assert "! t-3: it has writes after the migration" in fleet.torpor("undo", code=1)
     assert fleet.database("t-3").query(PLAN).scalar() == "paid"
     assert [*fleet.database("t-1", 2).query(SCHEMA).rows] == plain(SCHEMA, USERS)
     fleet.write(USERS, "ALTER TABLE users ADD COLUMN plan")
     assert "t-3: " in fleet.torpor("push", code=1)
-    fleet.torpor("undo", "--yes", "--force")
+    fleet.torpor("undo", "--force")
     assert fleet.schemas() == {1: 3}
 
 
@@ -449,7 +449,7 @@ def test_cancel_pause_and_undo_each_stop_a_migration_that_runs_away(fleet: Fleet
     assert fleet.schemas() == {1: 1, 2: 1}
 
     resume()
-    fleet.torpor("undo", "--yes", node=2)
+    fleet.torpor("undo", node=2)
     write()
     assert fleet.schemas() == {1: 2}
 

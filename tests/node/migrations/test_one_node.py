@@ -182,7 +182,7 @@ def test_P83_live_query_and_page_cache_follow_an_undo_without_a_wake(tenants: Te
     with closing(dbapi.connect(**options)) as cached, closing(results):
         assert next(results).scalar() == "a!"
         assert [cached.execute(CODE).fetchall() for _ in range(5)] == 5 * [[("a!",)]]
-        blocking(answer, node, "migrate", "undo", "--yes", "--match", f"{APP}/{tenants.match}")
+        blocking(answer, node, "migrate", "undo", "--match", f"{APP}/{tenants.match}")
         assert cached.execute(CODE).fetchall() == [("a",)]
         assert next(results).scalar() == "a"
     assert not node.rqliteds(f"{APP}_{sleeper.name}")
