@@ -45,11 +45,12 @@ export function Counts({ tables, schema }) {
 
 /**
  * Shows the `preview` of a dry run.
- * @param {{changes: Change[], tables: TableCounts, schema: boolean}} props
+ * @param {{changes: Change[], tables: TableCounts, schema: boolean, altered: string[]}} props
  */
-export function Preview({ changes, tables, schema }) {
+export function Preview({ changes, tables, schema, altered }) {
   return html`
     <${Counts} tables=${tables} schema=${schema} />
+    ${altered.length > 0 && html`<p>These tables would be created, dropped or redefined: ${visible(altered.join(", "))}</p>`}
     <${Changes} label="Changed rows" changes=${changes} headings=${["Now", "Afterwards"]} />`;
 }
 

@@ -42,6 +42,7 @@ export function Connect({ db, cluster }) {
     const made = await prompt({
       title: `Create a token for ${db.title}`,
       verb: "Create",
+      repeats: true,
       body: html`<${Choice} label="Scope" name="scope" options=${SCOPES} /><${RowLimit} /><${Expiry} />`,
       submit({ scope, row_limit: limit, expires }) {
         const seconds = expires === "0" ? null : Math.ceil(expires - Date.now() / 1000);
@@ -54,6 +55,7 @@ export function Connect({ db, cluster }) {
     title: `Revoke all tokens of ${db.title}`,
     verb: "Revoke all",
     danger: true,
+    repeats: true,
     body: html`<p>Every client with a token of this database is rejected from now on. API keys stay valid.</p>`,
     submit: () => db.post("revoke-tokens"),
   }).then((done) => done && toast(`All tokens of ${db.title} are revoked.`));

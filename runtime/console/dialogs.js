@@ -54,6 +54,7 @@ export function modal(label, kind, content) {
  *   with the key of `intent`. If that fails, the dialog stays open and shows the error.
  * @property {boolean} [danger]
  * @property {string} [type] A text that the viewer must type to confirm.
+ * @property {boolean} [repeats] The request takes no idempotency key, and acts each time.
  * @property {boolean} [off] Disables the submit button.
  */
 
@@ -67,7 +68,7 @@ export function prompt(options) {
 }
 
 /** @param {FormOptions & {close: (result?: unknown) => void}} props */
-export function Form({ title, body, verb, danger, type, off, submit, close }) {
+export function Form({ title, body, verb, danger, type, off, repeats, submit, close }) {
   const [intent] = useState(() => new Intent());
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState(/** @type {Error | null} */ (null));
@@ -113,7 +114,7 @@ export function Form({ title, body, verb, danger, type, off, submit, close }) {
           html`
           <${Notice} tone="bad">
             ${sentence(error.message)}
-            ${isUnknown && html`<p>It may have taken effect. Select <b>${verb}</b> again to find out: it happens only once.</p>`}
+            ${isUnknown && html`<p>It may have taken effect. ${!repeats && html` Select <b>${verb}</b> again to find out: it happens only once.`}</p>`}
           <//>`
         }
         <${Button} off=${busy} onClick=${() => close()}>Cancel<//>

@@ -1,5 +1,5 @@
 // The list of dropped databases, and the dialog that brings one back.
-import { admin } from "./api.js";
+import { admin, RequestError } from "./api.js";
 import { prompt } from "./dialogs.js";
 import { Checkbox, checkName, Field } from "./forms.js";
 import { Pending, useLoad } from "./loading.js";
@@ -12,12 +12,12 @@ import { html } from "./vendor/core.js";
  */
 
 /** @param {DroppedDatabase} database */
-function bringBack({ app, name, incarnation, dropped, size, complete }) {
+function bringBack({ app, name, incarnation, dropped, complete }) {
   return prompt({
     title: `Bring back ${app}/${name}`,
     verb: "Bring back",
     body: html`
-      <p>It was dropped on ${moment(dropped)}, and has ${bytes(size)}.</p>
+      <p>It was dropped on ${moment(dropped)}.</p>
       <${Field} label="Under the name" name="into" initial=${name} check=${checkName} required />
       ${
         !complete &&
@@ -26,15 +26,22 @@ function bringBack({ app, name, incarnation, dropped, size, complete }) {
       }`,
     async submit({ into, force }, intent) {
       const body = { app, name, incarnation, into: into === name ? "" : into, force: !!force };
-      const done = await admin.post("database/undrop", body, intent.key);
-      toast(done.detail);
+      try {
+        const done = await admin.post("database/undrop", body, intent.key);
+        toast(done.detail);
+      } catch (error) {
+        if (error instanceof RequestError && error.type === "not-empty") {
+          throw new Error(`${app}/${into} exists. Use another name.`, { cause: error });
+        }
+        throw error;
+      }
     },
   });
 }
 
 /** @param {{onChange: () => void}} props */
 export function Dropped({ onChange }) {
-  const listing = useLoad((signal) => admin.get("database/dropped", {}, signal), [], 10_000);
+  const listing = useLoad((signal) => admin.get("database/dropped", {}, signal), [], 3000);
   /** @type {DroppedDatabase[]} */
   const items = listing.data?.items ?? [];
   const absent = items.filter((database) => !database.back_as);
@@ -56,7 +63,7 @@ export function Dropped({ onChange }) {
   /** @type {[string, (database: DroppedDatabase) => unknown, string][]} */
   const columns = [
     ["Database", ({ app, name }) => `${app}/${name}`, "fill"],
-    ["Size", ({ size }) => bytes(size), "number wide"],
+    ["Size", ({ size }) => (size ? bytes(size) : "not measured yet"), "number wide"],
     ["Dropped", ({ dropped }) => since(dropped), "number dim"],
     [
       "",

@@ -1,6 +1,6 @@
 // The input for one SQL value, which the forms of rows and the filters share.
 import { useValidity } from "./forms.js";
-import { affinityOf, InvalidEntry, valueOf } from "./values.js";
+import { affinityOf, InvalidEntry, usualKind, valueOf } from "./values.js";
 import { html, useId } from "./vendor/core.js";
 
 /** @import { Cell, Column, Entry, Kind } from "./values.js" */
@@ -20,8 +20,8 @@ const NAMES = {
  * @returns {Kind[]}
  */
 export function kindsOf(column) {
-  if (column.isRowid) {
-    return ["number"];
+  if (column.isRowid || (column.strict && column.type !== "any")) {
+    return [usualKind(column)];
   }
   return affinityOf(column) === "text" ? ["text", "blob"] : ["text", "number", "blob"];
 }

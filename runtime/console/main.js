@@ -125,6 +125,13 @@ function Content({ page, db, ...rest }) {
 
 function State({ db }) {
   const { data, error, oldSince } = useLoad((signal) => db.get("info", {}, { signal }), [], 2000);
+  const firstId = useRef();
+  firstId.current ??= data?.id;
+  if (data && data.id !== firstId.current) {
+    return html`
+      <span id="state"><${Badge} tone="bad">Dropped<//></span>
+      <${Button} onClick=${() => location.reload()}>Open the new database<//>`;
+  }
   if (data && error?.type === "no-such-database") {
     return html`<span id="state"><${Badge} tone="bad">Dropped<//></span>`;
   }

@@ -42,7 +42,11 @@ async function examine(db, { position, request }, signal) {
   }
   try {
     const body = { position, request, dry_run: true, skip_conflicts: true };
-    return { trial: await db.post("revert", body, options) };
+    const trial = await db.post("revert", body, options);
+    if (!trial.preview) {
+      return { changes, obstacle: "To revert a write here, finish the cluster's upgrade first." };
+    }
+    return { trial };
   } catch (error) {
     if (error instanceof RequestError && !error.temporary) {
       return { changes, obstacle: sentence(error.message) };

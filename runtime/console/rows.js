@@ -4,7 +4,7 @@ import { kindsOf, ValueInput, warningsOf } from "./fields.js";
 import { brief, visible } from "./grid.js";
 import { Pending, useLoad } from "./loading.js";
 import { Button, bytes, counted, toast } from "./ui.js";
-import { affinityOf, kindOf, stored, usualKind, valueOf } from "./values.js";
+import { affinityOf, InvalidEntry, kindOf, stored, usualKind, valueOf } from "./values.js";
 import { html, useId, useState } from "./vendor/core.js";
 
 /**
@@ -221,6 +221,10 @@ function RowField({ column, old, usual, first, entry, written, onChange }) {
       return { text: "", warns: false };
     }
     const result = stored(value, column);
+    const needsInteger = column.isRowid || (column.strict && affinityOf(column) === "integer");
+    if (needsInteger && result.type === "real") {
+      throw new InvalidEntry("This column takes only integers.");
+    }
     const warnings = [...typeWarnings(column, value, result, old), ...warningsOf(result)];
     if (first.kind === "keep") {
       warnings.push(`It replaces the whole value of ${bytes(old?.size)}.`);

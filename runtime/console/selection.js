@@ -7,12 +7,13 @@ import { argument } from "./values.js";
  * @import { Database } from "./api.js"
  * @import { Filter } from "./filters.js"
  * @import { Cell, Column } from "./values.js"
- * @typedef {{name: string, type: string, rowid: boolean}} Table
+ * @typedef {{name: string, type: string, rowid: boolean, replaces: boolean}} Table
  * @typedef {{cells: Cell[], rowid?: Cell}} Row
  * @typedef {{sql: string, args: unknown[]}} Clause
  */
 
-const CHANGED = "The row has changed meanwhile, so nothing was written. Cancel, and open it again.";
+const CHANGED =
+  "The row has changed meanwhile, or a trigger has changed it instead of your request. Cancel, and look at it again.";
 const IGNORED = "a conflict clause or a trigger of the table has ignored it.";
 
 /**
@@ -40,6 +41,8 @@ export class Selection {
     this.db = db;
     this.table = table;
     this.columns = columns;
+    // With ON CONFLICT REPLACE, a duplicate value would delete another row without a word.
+    this.onConflict = table.replaces ? " OR ABORT" : "";
     this.target = `main.${quoted(table.name)} AS t`;
 
     const names = new Set(columns.map(({ name }) => name.toLowerCase()));
@@ -194,7 +197,7 @@ export class Selection {
     const source = values.size
       ? `(${names.join(", ")}) VALUES (${placeholders.join(", ")})`
       : "DEFAULT VALUES";
-    const sql = `INSERT INTO main.${quoted(this.table.name)} ${source}`;
+    const sql = `INSERT${this.onConflict} INTO main.${quoted(this.table.name)} ${source}`;
     const done = await this.db.run(sql, [...values.values()].map(argument), once);
     if (done.rows_affected.value === "0") {
       throw new Error(`No row was added: ${IGNORED}`);
@@ -208,7 +211,7 @@ export class Selection {
    */
   update(row, values, once) {
     const assignments = [...values.keys()].map(({ name }) => `${quoted(name)} = ?`);
-    const sql = `UPDATE ${this.target} SET ${assignments.join(", ")}`;
+    const sql = `UPDATE${this.onConflict} ${this.target} SET ${assignments.join(", ")}`;
     return this.#change(row, { sql, args: [...values.values()].map(argument) }, once);
   }
 

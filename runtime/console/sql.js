@@ -75,14 +75,20 @@ const text = (value) => (value === null ? null : decoded(fromBase64(value.base64
 const OWN = String.raw`name NOT LIKE 'sqlite\_%' ESCAPE '\'`;
 
 /**
- * Resolves to the database's tables and views, each as {name, type, rowid}. `rowid` is true for an
- * ordinary table that has rowids.
+ * Resolves to the database's tables and views, each as {name, type, rowid, replaces}. `rowid` is true
+ * for an ordinary table that has rowids, and `replaces` if it may have an ON CONFLICT REPLACE.
  */
 export async function tablesOf(db, signal) {
   const { rows } = await db.read(
-    `SELECT CAST(name AS BLOB), type, wr FROM pragma_table_list
+    `SELECT CAST(name AS BLOB), type, wr, name IN (SELECT name FROM sqlite_schema WHERE sql LIKE '%conflict%replace%')
+     FROM pragma_table_list
      WHERE schema = 'main' AND type != 'shadow' AND ${OWN} ORDER BY name COLLATE NOCASE`, null, signal);
-  return rows.map(([name, type, wr]) => ({ name: text(name), type, rowid: type === "table" && wr.value === "0" }));
+  return rows.map(([name, type, wr, replaces]) => ({
+    name: text(name),
+    type,
+    rowid: type === "table" && wr.value === "0",
+    replaces: replaces.value === "1",
+  }));
 }
 
 /**

@@ -42,7 +42,7 @@ export function Tables({ db, query }) {
       </nav>
       ${table
         ? html`<${Table} key=${table.name} db=${db} table=${table} query=${query} address=${address} onRefresh=${tables.reload} />`
-        : html`<${Empty} icon="Table2" title="No such table" />`}
+        : html`<${Empty} icon="Table2" title="No such table" action=${html`<${Button} onClick=${tables.reload}>Refresh<//>`} />`}
     </div>`;
 }
 

@@ -139,6 +139,27 @@ def test_row_is_changed_only_if_it_is_as_the_user_has_seen_it(browser: Browser, 
     assert site.rows("seen", "SELECT count(*) FROM a") == [[50]]
 
 
+def test_edit_deletes_no_other_row_and_promises_nothing_that_a_strict_table_rejects(
+    browser: Browser, site: Site
+) -> None:
+    site.execute(
+        "strict",
+        """CREATE TABLE a (mail TEXT UNIQUE ON CONFLICT REPLACE, n INT) STRICT;
+        INSERT INTO a VALUES ('ada', 1), ('bo', 2)""",
+    )
+    with console(browser, site.url, site.key("write")) as page:
+        visit(page, f"/db/{APP}/strict/tables")
+        open_row(page, "bo", "Edit")
+        expect(labelled(page, "Type of n").locator("option")).to_have_text(["Number", "NULL"])
+        write(page, "n", "1.5")
+        expect(remark(page, "n")).to_have_text("This column takes only integers.")
+        write(page, "n", "3")
+        write(page, "mail", "ada")
+        press(page, "Save")
+        expect(page.get_by_role("alert")).to_contain_text("UNIQUE")
+    assert site.rows("strict", "SELECT * FROM a") == [["ada", 1], ["bo", 2]]
+
+
 def test_filters_and_foreign_keys_find_their_rows(browser: Browser, site: Site) -> None:
     site.execute(
         "find",

@@ -42,6 +42,8 @@ from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, 
 from runtime.gateway.routing.router import Local, Router
 
 _POLL_S: Final = 0.02
+_CHECKS_ROWS: Final = 8
+"""The protocol version from which each node checks the ``rows`` of a revert."""
 _NOT_STORED: Final = Failure("conflict", "the idempotency key is new")
 
 
@@ -62,6 +64,10 @@ class Reverts:
         the JSON response."""
         body = bodies.decode(call.body, bodies.Revert)
         name = checked(call, body.database)
+        if body.rows is not None and self._router.protocol < _CHECKS_ROWS:
+            # A leader of the previous release would ignore the number, and revert all rows.
+            detail = "the number of rows cannot be checked until the cluster's upgrade is finalized"
+            raise ApiError("rejected", detail)
         key = "" if body.dry_run else call.idempotency_key
         work = Revert(
             name, body.position, body.request, body.skip_conflicts, body.dry_run, key, body.rows

@@ -71,6 +71,7 @@ async def test_error_of_a_script_names_its_statement_and_what_stays(tmp_path: Pa
                     assert (problem["statement"], problem["committed"]) == case[1:3], case
                     assert problem["detail"].startswith(f"statement {case.statement}: ")
                     assert problem["detail"].count(case.words) == 1, problem
+                    assert "changes much data" not in problem["detail"]
                 kept = await post(client, "exec", sql="DELETE FROM t WHERE n RETURNING n")
                 leading = enumerate(script[: problem["committed"]], 1)
                 expected = [{"n": n} for n, sql in leading if sql.startswith("INSERT")]

@@ -106,6 +106,23 @@ async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster:
     assert (await a.histories.entries(FORK)).entries == ()
 
 
+@pytest.mark.slow
+async def test_measured_size_is_known_after_a_restart_and_only_for_its_origin(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    place = cluster.places["a"]
+    place.archive(1, 9)
+    generation = Generation(origin=Origin(ID, Position(1, 4)))
+    await place.histories.fetch(FORK, generation, ("a",))
+    size = await trio.to_thread.run_sync(place.histories.measure, FORK, generation)
+    assert size % 4096 == 0
+
+    monkeypatch.setattr(place.histories, "_measured", {})
+    monkeypatch.setattr(place.histories, "_built_size", lambda *_: 1)
+    assert place.histories.measure(FORK, generation) == size
+    assert place.histories.measure(FORK, Generation(origin=Origin(ID, Position(1, 3)))) == 1
+
+
 async def test_a_staged_file_of_many_pieces_reaches_another_node(cluster: Cluster) -> None:
     a, _, c = cluster.places.values()
     with closing(sqlite3.connect(file := cluster.directory / "import")) as db:

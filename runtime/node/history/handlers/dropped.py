@@ -215,6 +215,8 @@ class Dropped(Service):
         if action.log != "unstarted":  # Otherwise any files are those of an earlier generation.
             with suppress(OSError):
                 note = replace(note, size=wal.size(files))
+        elif record is not None:
+            note = replace(note, size=self._histories.measured(record.generation))
         if record is not None:
             note = replace(
                 note,
