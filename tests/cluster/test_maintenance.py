@@ -70,6 +70,9 @@ async def maintain(directory: Path, tenant_count: int, **settings: Any) -> Clien
     return clients
 
 
+# Beside another test's cluster, its requests can queue for longer than a stopping node waits.
+@pytest.mark.long
+@pytest.mark.alone
 async def test_R68_rolling_restart_and_decommission_fail_no_request(tmp_path: Path) -> None:
     await maintain(tmp_path, 4)
 

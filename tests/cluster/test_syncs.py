@@ -49,7 +49,7 @@ EXPENDABLE = re.compile(
         | db\.sqlite-shm
         # These are diagnostics and hints.
         | recorder | last-use\.json | names\.json | usage\.json | \.bucket
-        | seal\.json | scrubbed | compacted | incomplete
+        | seal\.json | size\.json | scrubbed | compacted | incomplete
         # The record and the Raft log can recreate these segments.
         | [^/]+\.link | [^/]+\.idle
         # These are temporary, and do no harm if they return after their deletion.

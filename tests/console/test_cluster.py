@@ -28,7 +28,7 @@ from tests.launcher import APP, blocking, blocking_cluster
 from tests.node.history.bucket.seaweed import seaweed
 from tests.waits import until_named
 
-pytestmark = [pytest.mark.real, pytest.mark.tools]
+pytestmark = [pytest.mark.real, pytest.mark.tools, pytest.mark.long]
 
 TENANT = "t-the-international-brotherhood-of-long-tenant-names-2027"
 TABLE = "customer_subscription_invoice_line_item_adjustments_archived_before_the_merger"
