@@ -142,6 +142,7 @@ long: dev test-tools django-tests application-tools ## What is too long for CI: 
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"
 	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
 	$(MAKE) sick
+	$(MAKE) chaos MINUTES=2 SEED=46265 # This seed schedules every kind of fault within two minutes.
 	$(MAKE) chaos
 
 chaos: dev test-tools ## Real nodes, 20 ms apart, with random faults of their machines; porcupine checks that the clients' results are linearizable (MINUTES=4 SEED=1)

@@ -32,9 +32,9 @@ def test_schedule_has_every_kind_of_fault_and_each_ends_within_the_run() -> None
         assert {fault.kind for fault in faults} == {*WEIGHTS, "blackout", "loss", "join"}
 
 
-def test_schedule_of_continuous_integration_has_every_kind_of_fault() -> None:
-    script = (Path(__file__).parents[3] / ".ci/run").read_text()
-    ((minutes, seed),) = re.findall(r"make chaos MINUTES=(\d+) SEED=(\d+)", script)
+def test_schedule_of_make_long_has_every_kind_of_fault() -> None:
+    script = (Path(__file__).parents[3] / "Makefile").read_text()
+    ((minutes, seed),) = re.findall(r"chaos MINUTES=(\d+) SEED=(\d+)", script)
     faults = schedule(int(seed), 60 * int(minutes), 5)
     assert {fault.kind for fault in faults} == {*WEIGHTS, "blackout", "loss", "join"}
 
