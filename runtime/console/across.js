@@ -2,14 +2,16 @@
 import { admin, viewer } from "./api.js";
 import { combined, isNumeric, totalled } from "./combine.js";
 import { downloadCsv } from "./csv.js";
-import { AppField, Checkbox, checkLength, Choice, Field } from "./forms.js";
+import { FailureList } from "./failures.js";
+import { AppField, Checkbox, checkLength, Choice, Field, valuesOf } from "./forms.js";
 import { Result, visible } from "./grid.js";
 import { Pending, useLoad } from "./loading.js";
-import { Button, count, counted, Empty, Icon, linkTo, List, Notice, Page, usePage } from "./ui.js";
+import { Below, Button, count, counted, Empty, Icon, Notice, Page, usePage } from "./ui.js";
 import { html, useMemo, useState } from "./vendor/core.js";
 
 /**
- * @import { DatabaseError, DatabaseRows, Rows } from "./combine.js"
+ * @import { DatabaseRows, Rows } from "./combine.js"
+ * @import { DatabaseError } from "./failures.js"
  * @typedef {{sql: string, app: string, match: string}} Query
  */
 
@@ -58,11 +60,6 @@ async function queryAll(query, signal, progress) {
 /** @param {string} text A pattern, or APP/PATTERN. */
 function checkPattern(text) {
   return text.split("/", 2).map(checkLength).find(Boolean) ?? "";
-}
-
-/** @param {HTMLFormElement} form */
-function valuesOf(form) {
-  return /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
 }
 
 /** @param {{currentTarget: HTMLFormElement}} event */
@@ -195,19 +192,10 @@ function Roles({ columns, numeric, roles, onChange }) {
 /** @param {{app: string, failures: DatabaseError[], total: number}} props */
 function Failures({ app, failures, total }) {
   const [rows, pager] = usePage(failures, 5);
-  /** @type {[string, (failure: DatabaseError) => unknown, string][]} */
-  const columns = [
-    [
-      "Failed",
-      ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`,
-      "name",
-    ],
-    ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
-  ];
   return html`
     <${Notice} tone="bad"><b>The result lacks ${count(failures.length)} of ${counted(total, "database")}.</b><//>
     <div class="card">
-      <${List} label="Failures" rows=${rows} columns=${columns} />
-      ${rows.length < failures.length && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
+      <${FailureList} app=${app} rows=${rows} />
+      ${rows.length < failures.length && html`<${Below}>${pager}<//>`}
     </div>`;
 }

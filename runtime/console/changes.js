@@ -1,7 +1,7 @@
 // Shows the rows that a write has changed, or would change.
 import { brief, visible } from "./grid.js";
 import { cell, PREVIEW } from "./sql.js";
-import { count, counted, List, usePage } from "./ui.js";
+import { Below, count, counted, List, usePage } from "./ui.js";
 import { html } from "./vendor/core.js";
 
 /**
@@ -82,7 +82,7 @@ export function Changes({ label, changes, headings: [before, after] }) {
       html`
       <div class="card">
         <${List} label=${label} rows=${rows} columns=${columns} />
-        ${listed.length > PAGE && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
+        ${listed.length > PAGE && html`<${Below}>${pager}<//>`}
       </div>`
     }`;
 }

@@ -3,8 +3,8 @@ import { cell } from "./sql.js";
 import { LosslessNumber } from "./vendor/core.js";
 
 /**
+ * @import { DatabaseError } from "./failures.js"
  * @typedef {{database: string, columns: string[], rows: unknown[][], error?: string}} DatabaseRows
- * @typedef {{database: string, error: string}} DatabaseError
  * @typedef {{columns: string[], rows: unknown[][]}} Rows
  */
 

@@ -1,6 +1,6 @@
 // Dialogs. The browser's own element traps the focus, closes on Escape, and gives the focus back.
 import { Intent, RequestError } from "./api.js";
-import { Field } from "./forms.js";
+import { Field, valuesOf } from "./forms.js";
 import { Button, Code, Notice, sentence } from "./ui.js";
 import { html, render, useLayoutEffect, useRef, useState } from "./vendor/core.js";
 
@@ -88,9 +88,7 @@ export function Form({ title, body, verb, danger, type, off, repeats, submit, cl
     if (isOff) {
       return;
     }
-    const values = /** @type {Record<string, string>} */ (
-      Object.fromEntries(new FormData(event.target))
-    );
+    const values = valuesOf(event.target);
     setBusy(true);
     setError(null);
     try {
@@ -135,32 +133,20 @@ function ignoreDoubleClick(event) {
 }
 
 /**
- * Opens a dialog that only shows something.
- * @param {string} title
- * @param {unknown} body
- */
-export function inform(title, body, kind = "form") {
-  return modal(
-    title,
-    kind,
-    (close) => html`
-      <section>
-        <h2>${title}</h2>
-        ${body}
-        <footer><${Button} kind="primary" onClick=${() => close()}>Done<//></footer>
-      </section>`,
-  );
-}
-
-/**
  * Shows a new key or token in a dialog, from which the viewer must copy it.
  * @param {string} title
  * @param {string} secret
  * @param {string} [note]
  */
 export function reveal(title, secret, note) {
-  return inform(
+  return modal(
     title,
-    html`<p>Copy it now. It is not shown again. ${note}</p><${Code} text=${secret} />`,
+    "form",
+    (close) => html`
+      <section>
+        <h2>${title}</h2>
+        <p>Copy it now. It is not shown again. ${note}</p><${Code} text=${secret} />
+        <footer><${Button} kind="primary" onClick=${() => close()}>Done<//></footer>
+      </section>`,
   );
 }

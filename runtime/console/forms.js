@@ -38,6 +38,14 @@ export function checkCount(least, most = 2 ** 31 - 1) {
 }
 
 /**
+ * Returns the texts of a form's fields, by their names.
+ * @param {HTMLFormElement} form
+ */
+export function valuesOf(form) {
+  return /** @type {Record<string, string>} */ (Object.fromEntries(new FormData(form)));
+}
+
+/**
  * A hook that keeps the form of an input from being submitted while there is a `problem`. Returns
  * the ref for that input.
  * @param {string} problem

@@ -1,16 +1,17 @@
 // The page "Migrations": shows how far the rollout of each migration set has come.
 import { admin } from "./api.js";
 import { prompt } from "./dialogs.js";
+import { FailureList } from "./failures.js";
 import { Checkbox } from "./forms.js";
 import { visible } from "./grid.js";
 import { Pending, useLoad } from "./loading.js";
 import {
   Badge,
+  Below,
   Button,
   count,
   counted,
   Empty,
-  linkTo,
   List,
   Page,
   Pager,
@@ -21,12 +22,13 @@ import {
 } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
 
+/** @import { DatabaseError } from "./failures.js" */
+
 /**
  * An item of `migration/list`, which the HTTP API describes.
- * @typedef {{database: string, error: string}} Failure
  * @typedef {{app: string, match: string, push: string, state: keyof typeof STATES, detail: string,
  *   migrations: string[], first: number, previous: number, databases: number, current: number,
- *   unknown: number, failed: number, failures: Failure[], withdrawn: string[],
+ *   unknown: number, failed: number, failures: DatabaseError[], withdrawn: string[],
  *   schemas: {number: number, databases: number}[]}} MigrationSet
  * @typedef {{set: MigrationSet, onChange: () => void}} SetProps
  */
@@ -181,7 +183,7 @@ function Failures({ set }) {
     [cursor],
     POLL_MS,
   );
-  /** @type {Failure[]} */
+  /** @type {DatabaseError[]} */
   const failures = cursor ? (later.data?.items?.[0]?.failures ?? []) : set.failures;
   const rows = failures.slice(0, PAGE);
   const offset = PAGE * cursors.length;
@@ -191,26 +193,16 @@ function Failures({ set }) {
     setCursors(next > offset ? [...cursors, rows[PAGE - 1].database] : cursors.slice(0, -1));
   }
 
-  /** @type {[string, (failure: Failure) => unknown, string][]} */
-  const columns = [
-    [
-      "Failed",
-      ({ database }) => html`<a href=${linkTo({ app, name: database })}>${database}</a>`,
-      "name",
-    ],
-    ["Error", ({ error }) => html`<pre>${visible(error, true)}</pre>`, "fill"],
-  ];
   return html`
     ${cursor && html`<${Pending} of=${later} />`}
-    <${List} label="Failures" rows=${rows} columns=${columns} />
+    <${FailureList} app=${app} rows=${rows} />
     ${
       (set.failed > PAGE || cursor) &&
       html`
-      <div class="toolbar below">
-        <span class="grow"></span>
+      <${Below}>
         <${Pager} offset=${offset} shown=${rows.length} size=${PAGE} total=${count(set.failed)}
           more=${!later.loading && failures.length > PAGE} onPage=${turn} />
-      </div>`
+      <//>`
     }`;
 }
 
@@ -237,5 +229,5 @@ function Applied({ set }) {
   ];
   return html`
     <${List} label="Migrations" rows=${rows} columns=${columns} />
-    ${numbered.length > PAGE && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}`;
+    ${numbered.length > PAGE && html`<${Below}>${pager}<//>`}`;
 }

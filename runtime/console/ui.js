@@ -95,6 +95,11 @@ export const Pager = ({ offset, shown, size, more, total, onPage }) => html`
     <${Button} icon="ChevronRight" label="Next page" off=${!more} onClick=${() => onPage(offset + size)} />
   </div>`;
 
+/** The bar below a list, which holds its pager. */
+export function Below({ children }) {
+  return html`<div class="toolbar below"><span class="grow"></span>${children}</div>`;
+}
+
 /**
  * A hook that splits the array `all` into pages of `size` rows. Returns [rows of the current page,
  * pager element, offset]. It goes back to the first page when `reset` changes.

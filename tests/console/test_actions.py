@@ -74,7 +74,7 @@ def test_restore_whose_response_is_lost_happens_once_and_is_undone_once(
         expect(page.locator("#expiry")).to_contain_text("Expires on")
 
 
-def test_review_shows_what_a_revert_changes_and_reverts_only_that(
+def test_review_lists_the_rows_of_a_revert_and_rejects_a_changed_count(
     browser: Browser, site: Site
 ) -> None:
     site.execute("review", "CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
@@ -118,7 +118,7 @@ def test_review_of_a_large_write_has_its_count_and_a_sample(browser: Browser, si
     assert site.rows("large", "SELECT count(*) FROM t") == [[50_000]]
 
 
-def test_editor_says_what_became_of_a_script_and_creates_no_database(
+def test_editor_reports_script_outcomes_and_creates_no_database(
     browser: Browser, site: Site
 ) -> None:
     site.execute("script", "CREATE TABLE t (n); INSERT INTO t VALUES (NULL), ('=1')")
@@ -155,7 +155,7 @@ def test_editor_says_what_became_of_a_script_and_creates_no_database(
         assert site.rows("script", "SELECT n FROM kept") == [[1]]
 
 
-def test_forms_name_what_is_wrong_and_what_they_act_on(browser: Browser, site: Site) -> None:
+def test_forms_name_invalid_input_and_their_target(browser: Browser, site: Site) -> None:
     with console(browser, site.url, site.key("operator")) as page:
         press(page, "Create database")
         expect(labelled(page, "Application")).to_have_value(APP)

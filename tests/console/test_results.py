@@ -83,7 +83,7 @@ def test_totals_are_those_of_sqlite(tmp_path: Path) -> None:
         assert {*map(tuple, evaluated(tmp_path, call))} == {*oracle.execute(sql)}
 
 
-def test_form_foresees_what_sqlite_makes_of_a_text(tmp_path: Path) -> None:
+def test_form_converts_texts_by_affinity_as_sqlite_does(tmp_path: Path) -> None:
     generator = random.Random(1)
     parts = [*"0159.+-eE \t\nx,", "00", "9223372036854775807", "9223372036854775808", "Inf", "\xa0"]
     texts = {"".join(generator.choices(parts, k=generator.randint(0, 4))) for _ in range(20_000)}

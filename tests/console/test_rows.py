@@ -35,9 +35,7 @@ def remark(page: Page, column: str) -> Locator:
     return page.locator(".value", has=labelled(page, column)).locator("small")
 
 
-def test_edit_stores_what_the_form_shows_in_the_field_that_was_clicked(
-    browser: Browser, site: Site
-) -> None:
+def test_edit_stores_the_shown_value_in_the_clicked_field(browser: Browser, site: Site) -> None:
     site.execute("edit", "CREATE TABLE a (id TEXT PRIMARY KEY, note TEXT, n INTEGER, mail, odd)")
     mail = "x" * 300 + "\r\nend"
     site.execute("edit", "INSERT INTO a VALUES ('k', 'old', 5, ?, CAST(x'61ff' AS TEXT))", mail)

@@ -52,7 +52,7 @@ CASES = [
 OVER_ROW_LIMIT = Case([OK, OK, THREE, OK], 3, 0, NOTHING)
 
 
-async def test_error_of_a_script_names_its_statement_and_what_stays(tmp_path: Path) -> None:
+async def test_script_error_names_the_failed_and_the_committed_statements(tmp_path: Path) -> None:
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         urls = {("one", "users"): running["one"].url}
