@@ -132,6 +132,8 @@ class Bucket(Service):
             test_every=schedule.test_every,
         )
         self._unknown_since: float | None = clock.now()
+        self._first_known = math.inf
+        """When this process first knew the lag, in Unix seconds."""
 
     async def run(self) -> None:
         """Open the bucket, retrying until that succeeds, and then run all background tasks until
@@ -187,7 +189,11 @@ class Bucket(Service):
         expiry_due = 0.0
         while True:
             await trio.sleep(POLL_S)
-            self._unknown_since = (self._unknown_since or clock.now()) if self._unknown() else None
+            if self._unknown():
+                self._unknown_since = self._unknown_since or clock.now()
+            else:
+                self._unknown_since = None
+                self._first_known = min(self._first_known, clock.now())
             self.uploads.clear_old_failures()
             if not self._state.syncing and trio.current_time() >= due:
                 due = trio.current_time() + every
@@ -252,9 +258,14 @@ class Bucket(Service):
             if errors or clock.now() > (self._unknown_since or math.inf) + LATE_S:
                 summary = "It is unknown whether the bucket has all writes"
                 yield Finding("warning", "bucket-behind", summary, detail)
-        elif behind and (errors or behind > self._schedule.lag + LATE_S):
+        elif behind and (errors or self._is_late(behind)):
             summary = "The bucket may lack writes"
             age = round(behind * 1e6)
             yield Finding("warning", "bucket-behind", summary, detail, age=age)
         elif errors:
             yield Finding("warning", "bucket-behind", "The bucket is not maintained", detail)
+
+    def _is_late(self, behind: float) -> bool:
+        """Return whether a lag of this many seconds deserves a warning. A restarted node has
+        forgotten what it has sent to the journal, so it first gets the time to send that again."""
+        return min(behind, clock.now() - self._first_known) > self._schedule.lag + LATE_S

@@ -30,6 +30,7 @@ from runtime.node.history.bucket import backup
 from runtime.node.history.bucket.catalog import Catalog
 from runtime.node.history.bucket.prefix import Prefix
 from runtime.node.history.bucket.s3 import TIMEOUT
+from runtime.node.history.bucket.service import LATE_S
 from runtime.node.history.directory import History
 from runtime.node.history.timeline import Timeline
 from tests.cli.command import torpor
@@ -468,6 +469,29 @@ async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_
             await until_backed_up(tmp_path, directory, **rows)
         finally:
             os.kill(leader.pid, signal.SIGCONT)
+
+
+@pytest.mark.long
+async def test_restarted_node_does_not_warn_of_old_writes_that_the_journal_has(
+    tmp_path: Path, directory: str
+) -> None:
+    history = settings(tmp_path, directory, lag="1s")
+    async with cluster(tmp_path, hibernation_timeout="10m", history=history) as nodes:
+        first, restarted, _ = nodes
+        rows = {f"shop{number}": [1] for number in range(10)}
+        for name in rows:
+            await fill(first, name, 1)
+        await until_backed_up(tmp_path, directory, **rows)
+        await trio.sleep(LATE_S + 2)
+        await restarted.stop()
+        await fill(first, "shop0", 2)
+        await restarted.start()
+
+        async def has_no_lag() -> bool:
+            assert not await problems(restarted, "bucket-behind")
+            return (await about(restarted))["lag_seconds"] == 0
+
+        await eventually(has_no_lag)
 
 
 @pytest.mark.long
