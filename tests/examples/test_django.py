@@ -151,10 +151,9 @@ def test_pytest_fixtures_start_a_node_or_use_the_given_cluster(
     (block,) = (
         block for block in blocks("example") if block.page == "specs/guide/getting-started.md"
     )
+    assert "2 passed" in here.run(block.text)
     # TORPOR_URL may be production, so its key must not matter.
-    assert "2 passed" in here.run(block.text, TORPOR_KEY="not used")
-    given = {f"TORPOR_TEST_{name}": here.environment[f"TORPOR_{name}"] for name in ("URL", "KEY")}
-    assert "2 passed" in here.run(block.text, **given)
+    assert "2 passed" in here.run("python -m pytest test_with_forks.py", TORPOR_KEY="not used")
     assert client.list() == ()
 
 

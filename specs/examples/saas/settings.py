@@ -1,12 +1,15 @@
 import os
+from urllib.parse import urlsplit
 
-HOST = os.environ["TORPOR_URL"].removeprefix("http://")
+URL = urlsplit(os.environ["TORPOR_URL"])
+HOST = URL.netloc
+TLS = "true" if URL.scheme == "https" else "false"
 APP = os.environ.get("TORPOR_APP", "myapp")  # the application of `torpor up`
 
 DATABASES = {
     "default": {
         "ENGINE": "torpor.django",
-        "NAME": f"torpor://{HOST}/{APP}/main",
+        "NAME": f"torpor://{HOST}/{APP}/main?tls={TLS}",
         "PASSWORD": os.environ["TORPOR_KEY"],
         "OPTIONS": {"transaction_mode": "IMMEDIATE"},
     }

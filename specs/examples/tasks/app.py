@@ -6,7 +6,7 @@ from typing import Annotated
 
 from fastapi import Depends, FastAPI, HTTPException, Path
 from models import Task
-from settings import ADDRESS, APP, KEY, URL
+from settings import ADDRESS, APP, KEY, TLS, URL
 from sqlalchemy import NullPool, event, select
 from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
@@ -19,7 +19,7 @@ Tenant = Annotated[str, Path(pattern="^[a-z0-9]{1,40}$")]
 
 database = ContextVar("database")
 engine = create_async_engine(
-    f"torpor+async://{ADDRESS}/none", isolation_level="READ COMMITTED", poolclass=NullPool
+    f"torpor+async://{ADDRESS}/none?tls={TLS}", isolation_level="READ COMMITTED", poolclass=NullPool
 )
 
 

@@ -2,11 +2,11 @@
 
 from alembic import context
 from models import Base
-from settings import ADDRESS
+from settings import ADDRESS, TLS
 from sqlalchemy import create_engine
 
 if tenant := context.get_x_argument(as_dictionary=True).get("tenant"):
-    url = f"torpor://{ADDRESS}/{tenant}?transaction_mode=immediate"
+    url = f"torpor://{ADDRESS}/{tenant}?tls={TLS}&transaction_mode=immediate"
 else:
     url = "sqlite:///dev.sqlite"
 
