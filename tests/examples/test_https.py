@@ -11,15 +11,18 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.docs.blocks import ROOT
+from tests.docs.blocks import ROOT, blocks
 from tests.examples.project import Project
-from tests.examples.test_django import SETS_UP
-from tests.examples.test_fastapi import PUSHES, SERVES, USES
 from tests.gateway.tls_world import Authority
 from tests.launcher import blocking_cluster
 from tests.ports import free_port
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
+
+SETS_UP, *_ = (block for block in blocks("example") if block.page == "specs/guide/django.md")
+PUSHES, SERVES, USES, *_ = (
+    block for block in blocks("example") if block.page == "specs/guide/fastapi.md"
+)
 
 
 @pytest.fixture
