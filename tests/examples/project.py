@@ -57,6 +57,18 @@ class Project:
                 process.kill()
 
 
+def python_project(directory: Path, node: Node, **variables: str) -> Project:
+    """Return a project whose programs run in the tests' own Python, with the gateway and the admin
+    key of ``node``. ``variables`` are added to their environment, or replace those."""
+    environment = {
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "TORPOR_URL": node.gateway,
+        "TORPOR_KEY": node.key,
+        "TORPOR_APP": node.app,
+    }
+    return Project(directory, node.app, os.environ | environment | variables)
+
+
 def project(directory: Path, node: Node) -> Project:
     """Set up an example project, whose programs use the gateway and the admin key of ``node``."""
     lock = ROOT / "specs/examples/package-lock.json"

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import signal
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +11,7 @@ import httpx
 import pytest
 
 from tests.docs.blocks import ROOT, blocks
-from tests.examples.project import Project
+from tests.examples.project import Project, python_project
 from tests.launcher import Node
 from tests.ports import free_port
 from torpor import Client
@@ -53,14 +51,7 @@ def here(three: list[Node], tmp_path: Path) -> Project:
     shutil.copytree(examples / "saas", tmp_path / "saas")
     shutil.copy(examples / "test_with_forks.py", tmp_path)
     shutil.copy(Path(__file__).with_name("django_checks.py"), tmp_path / "saas")
-    environment = {
-        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "TORPOR_URL": node.gateway,
-        "TORPOR_KEY": node.key,
-        "TORPOR_APP": node.app,
-        "PYTHONUNBUFFERED": "1",
-    }
-    return Project(tmp_path, node.app, os.environ | environment)
+    return python_project(tmp_path, node, PYTHONUNBUFFERED="1")
 
 
 @pytest.fixture

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import sys
 import threading
 from collections import Counter
 from collections.abc import Generator
@@ -18,7 +16,7 @@ from attrs import define, field
 
 from runtime.cli.spawned.cluster import node_rpc
 from tests.docs.blocks import ROOT, blocks
-from tests.examples.project import Project
+from tests.examples.project import python_project
 from tests.launcher import Node, blocking
 from tests.ports import free_port
 from tests.waits import until, until_asleep
@@ -87,14 +85,7 @@ def test_example_deploys_rolls_back_and_deploys_again_under_requests(
 ) -> None:
     node = three[0]
     shutil.copytree(ROOT / "specs/examples/tasks", tmp_path / "tasks")
-    environment = {
-        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "TORPOR_URL": node.gateway,
-        "TORPOR_KEY": node.key,
-        "TORPOR_APP": node.app,
-        "UVICORN_ACCESS_LOG": "0",
-    }
-    here = Project(tmp_path, node.app, os.environ | environment)
+    here = python_project(tmp_path, node, UVICORN_ACCESS_LOG="0")
 
     with ExitStack() as stack:
         client = stack.enter_context(Client(node.app, [three[1].gateway], node.key))

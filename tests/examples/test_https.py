@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,7 +10,7 @@ import httpx
 import pytest
 
 from tests.docs.blocks import ROOT, blocks
-from tests.examples.project import Project
+from tests.examples.project import Project, python_project
 from tests.gateway.tls_world import Authority
 from tests.launcher import blocking_cluster
 from tests.ports import free_port
@@ -34,14 +32,8 @@ def here(tmp_path: Path) -> Iterator[Project]:
         shutil.copytree(ROOT / "specs/examples" / example, tmp_path / example)
     gateway = {"listen": "0.0.0.0:0", "tls_certificate": str(certificate), "tls_key": str(key)}
     with blocking_cluster(tmp_path, 1, gateway=gateway) as (node,):
-        environment = {
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "TORPOR_URL": f"https://localhost:{httpx.URL(node.gateway).port}",
-            "TORPOR_CA": str(tmp_path / "ca.pem"),
-            "TORPOR_KEY": node.key,
-            "TORPOR_APP": node.app,
-        }
-        yield Project(tmp_path, node.app, os.environ | environment)
+        url = f"https://localhost:{httpx.URL(node.gateway).port}"
+        yield python_project(tmp_path, node, TORPOR_URL=url, TORPOR_CA=str(tmp_path / "ca.pem"))
 
 
 def test_django_example_migrates_over_https(here: Project) -> None:
