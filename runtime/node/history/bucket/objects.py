@@ -251,9 +251,10 @@ class Objects:
     def _put_whole(self, path: str, data: bytes) -> None:
         had_checksums = self._needs_checksums
         try:
-            with self._request("put"):
-                version = self._store(len(data)).put(path, data, use_multipart=False)["version"]
-                self.keeps_versions = version not in (None, "null")
+            stored = self._repeating(
+                "put", lambda: self._store(len(data)).put(path, data, use_multipart=False)
+            )
+            self.keeps_versions = stored["version"] not in (None, "null")
         except Unavailable:
             if had_checksums == self._needs_checksums:
                 raise
@@ -311,7 +312,7 @@ class Objects:
 
     def clusters(self) -> Sequence[str]:
         """The ids of all clusters that have a prefix below the URL."""
-        paths = self._resuming(
+        paths = self._repeating(
             "list",
             lambda: self._store().list_with_delimiter(None)["common_prefixes"],  # pyright: ignore[reportUnknownMemberType]
         )
@@ -321,10 +322,13 @@ class Objects:
     def delete(self, names: Iterable[str]) -> None:
         """Durably delete these objects, in any order. One that is gone already is no error."""
 
+        def request(name: str) -> None:
+            self._store().delete(self._path(name))
+            self._sync(name.rpartition("/")[0])
+
         def delete(name: str) -> None:
-            with suppress(Missing), self._request("delete", name):
-                self._store().delete(self._path(name))
-                self._sync(name.rpartition("/")[0])
+            with suppress(Missing):
+                self._repeating("delete", lambda: request(name), name)
 
         self.run_all(delete, names)
 
@@ -397,6 +401,11 @@ class Objects:
                     self.url, timeouts * self._timeout, patient=self._patient, checksums=checksums
                 )
         return self._stores[timeouts, checksums]
+
+    def _repeating[T](self, kind: str, request: Callable[[], T], name: str = "") -> T:
+        """Make a request that does no harm twice, and make it again if its connection breaks."""
+        (response,) = self._resuming(kind, lambda: [request()], name)
+        return response
 
     def _resuming[T](
         self, kind: str, rest: Callable[[], Iterable[T]], name: str = ""

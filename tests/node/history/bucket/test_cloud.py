@@ -288,6 +288,24 @@ def test_listing_and_download_resume_after_a_cut(s3: str, cloud: Cloud) -> None:
         assert next(cuts, None) is None
 
 
+def test_upload_and_deletion_are_repeated_if_their_rejection_is_cut(s3: str, cloud: Cloud) -> None:
+    """Only the whole rejection says that the bucket demands a checksum, or why it denies."""
+
+    def cut_first_response(_request: Request) -> None:
+        cloud.cut = next(cuts, 0)
+
+    objects = Objects(s3, CLUSTER, SECRET)
+    cloud.reset()
+    cloud.rule = cut_first_response
+    cloud.lock, cuts = "aws", iter([1])
+    name = objects.put("db/x/one", [b"one"])
+    assert [objects.read(stored) for stored in objects.list("db")] == [b"one"]
+    cloud.rule = lambda request: cut_first_response(request) or DENIED
+    cuts = iter([1])
+    with pytest.raises(Unavailable, match="AccessDenied"):
+        objects.delete([name])
+
+
 @pytest.mark.parametrize(
     ("error", "advice"),
     [
