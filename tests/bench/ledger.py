@@ -107,6 +107,7 @@ class _Tenants:
         """Wake each tenant once, because a clone's first hibernation also begins its history."""
         await self._each(writes=True)
         await self._hibernate()
+        await trio.sleep(_IDLE_S)  # The rest of that work must not count as an idle cluster's.
 
     async def _send(self, tenant: int, *, writes: bool) -> None:
         row = next(self._rows) if writes else 0
