@@ -107,7 +107,6 @@ class _Tenants:
         """Wake each tenant once, because a clone's first hibernation also begins its history."""
         await self._each(writes=True)
         await self._hibernate()
-        await trio.sleep(_IDLE_S)  # The rest of that work must not count as an idle cluster's.
 
     async def _send(self, tenant: int, *, writes: bool) -> None:
         row = next(self._rows) if writes else 0
@@ -151,6 +150,7 @@ async def _costs(tenants: _Tenants, meter: Meter) -> dict[str, Totals]:
         after = await meter()
         return {name: total - before.get(name, 0) for name, total in after.items()}, seconds, result
 
+    await trio.sleep(_IDLE_S)  # The rest of earlier work must not count as an idle cluster's.
     idle, idle_s, _ = await measure(partial(trio.sleep, _IDLE_S))
     costs: dict[str, Totals] = {"idle second": {name: idle[name] / idle_s for name in idle}}
     for operation, work in tenants.operations().items():
