@@ -19,7 +19,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -201,7 +201,7 @@ async def _cpu_and_counts(nodes: Sequence[Node]) -> Totals:
     return totals
 
 
-async def _system_calls(trace: Path, raft_ports: Sequence[range]) -> Totals:
+async def _system_calls(trace: Path, raft_ports: Container[int]) -> Totals:
     """Count the calls in the output of strace. Every connection to a Raft port uses TLS."""
     counts = Counter[str]()
     for call, arguments in _CALL.findall(await trio.Path(trace).read_text()):
@@ -210,8 +210,14 @@ async def _system_calls(trace: Path, raft_ports: Sequence[range]) -> Totals:
         elif call != "connect":
             counts["forks"] += "CLONE_THREAD" not in arguments
         elif port := _PORT.search(arguments):
-            counts["TLS handshakes"] += any(int(port[1]) in ports for ports in raft_ports)
+            counts["TLS handshakes"] += int(port[1]) in raft_ports
     return counts
+
+
+def _raft_ports(node: Node) -> list[int]:
+    database = node.settings["database"]
+    local = range(database["port_range_raft_start"], database["port_range_raft_end"] + 1)
+    return [node.settings["node"]["raft_port"], *local]
 
 
 async def _traced_costs(tenants: _Tenants, trace: Path) -> dict[str, Totals]:
@@ -220,10 +226,7 @@ async def _traced_costs(tenants: _Tenants, trace: Path) -> dict[str, Totals]:
     pids = [f"--attach={it.pid}" for it in processes if it.status() != psutil.STATUS_ZOMBIE]
     calls = "--trace=fsync,fdatasync,clone,clone3,fork,vfork,connect"
     command = ["strace", "--follow-forks", "--quiet=all", calls, f"--output={trace}", *pids]
-    raft_ports = [
-        range(settings["node"]["raft_port"], settings["database"]["port_range_raft_end"] + 1)
-        for settings in (node.settings for node in nodes)
-    ]
+    raft_ports = {port for node in nodes for port in _raft_ports(node)}
     try:
         strace = await trio.lowlevel.open_process(command, stdin=subprocess.DEVNULL)
     except FileNotFoundError:
