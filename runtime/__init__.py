@@ -19,4 +19,4 @@ The rest runs outside a node:
   name. Any folder may import it.
 """
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"

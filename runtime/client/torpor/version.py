@@ -1,3 +1,3 @@
 """The version of the client. It is released together with the server, under the same number."""
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
