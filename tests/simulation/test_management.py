@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -13,8 +12,7 @@ from runtime.node.migrations import changes, commands
 from runtime.node.migrations.store import SetStore
 from tests.simulation import cluster
 from tests.simulation.cluster import Response
-from tests.simulation.life import Life, Options
-from tests.simulation.story import Story
+from tests.simulation.life import Life
 
 pytestmark = pytest.mark.slow
 
@@ -24,21 +22,6 @@ UNIQUE = FIRST | {"2_unique.sql": "CREATE UNIQUE INDEX one ON cell (value)"}
 
 Scene = Callable[[Life], Awaitable[None]]
 Run = Callable[[Scene], None]
-
-
-@pytest.fixture
-def run(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    def run_scene(scene: Scene) -> None:
-        async def play(life: Life) -> None:
-            await life.heal()
-            await life._until_formed()
-            await scene(life)
-
-        monkeypatch.setattr(Life, "scene", play, raising=False)
-        story.play("scene")
-
-    with closing(Story(Options(hibernates=False))) as story:
-        yield run_scene
 
 
 async def execute(life: Life, name: str, sql: str) -> None:

@@ -289,6 +289,11 @@ CREATE_KEY: Final = Operation(
 )
 
 
+CONFIRM_KEY: Final = Operation(name="key confirm", access="any", takes=Arguments, gives=Changed)
+"""Fails unless a majority of the nodes confirms that the caller's key is not revoked. A gateway
+worker calls this before it issues a token."""
+
+
 class ListKeys(OfApp, frozen=True, kw_only=True):
     """Selects a page of API keys. `cursor` is the `next_cursor` of the previous page."""
 

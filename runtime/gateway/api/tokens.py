@@ -1,7 +1,7 @@
 """The endpoints that issue and revoke the tokens of one database (R90).
 
-A token is signed, not stored, so issuing one sends no message to another node. Neither call wakes
-its database. :mod:`runtime.common.trust.tokens` has the format, and
+A token is signed, not stored. The other nodes only confirm that the key which issues it is not
+revoked. Neither call wakes its database. :mod:`runtime.common.trust.tokens` has the format, and
 :mod:`protocol.cluster.tokens` the revocation.
 """
 
@@ -14,6 +14,7 @@ import orjson
 from attrs import frozen
 
 from runtime.common.channel.worker_config import WorkerConfig
+from runtime.common.operations.admin import CONFIRM_KEY
 from runtime.common.requests.calls import Call, checked
 from runtime.common.requests.problems import ApiError
 from runtime.common.trust.tokens import BY_TOKEN
@@ -47,7 +48,7 @@ class TokenEndpoints:
                 bounds,
                 bodies.CreateToken,
                 bodies.CreatedToken,
-                problems=DIRECTORY,
+                problems=(*DIRECTORY, "unavailable"),
                 summary="Issue a token for one database",
                 example=example | {"scope": "read", "expires_in": "1h"},
             ),
@@ -88,6 +89,7 @@ class TokenEndpoints:
                 "expires_in must be between 1 s and 100 years: leave it out for a token that "
                 "never expires",
             )
+        await self.queues.operate(CONFIRM_KEY, call, b"{}")
         database = await self.queues.describe_for(call, name)
         call.caller.check()
         issued = self.callers.tokens.issue(

@@ -7,6 +7,7 @@ the handlers to a node.
   gateway, and logs each change in :mod:`runtime.node.services.audit`. :mod:`torpor.cli.rpc` is
   the client of that socket. ``repetitions`` honours their idempotency keys.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
+- ``revocations`` keeps a revoked key from creating keys and tokens.
 - ``suspension`` blocks a database's requests, or protects it from a drop.
 - ``tenants`` names the databases that use their whole share of a node, and cancels their work.
 - ``redundancy`` checks whether a node can be stopped.

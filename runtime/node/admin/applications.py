@@ -9,16 +9,17 @@ from typing import Any, Final
 import msgspec
 
 from protocol.cluster import quotas
-from protocol.inputs import CreateKey, RevokeKey, SetLimits
+from protocol.inputs import CreateKey, SetLimits
 from protocol.report import views
 from protocol.wire.records import UNSET, ApiKey, LimitKind
 from runtime.common.machine import clock
 from runtime.common.operations import admin as operations
-from runtime.common.operations.declaration import Changed, Identity, OfApp, Rejected
+from runtime.common.operations.declaration import Arguments, Changed, Identity, OfApp, Rejected
 from runtime.common.requests.rates import Rates
 from runtime.common.sql.sets import SYSTEM_APP
 from runtime.common.trust.key_ring import id_of, new_key
 from runtime.node.admin import status
+from runtime.node.admin.revocations import Revocations
 from runtime.node.services.local_node import LocalNode
 from runtime.node.services.service import Page, Request, Service, handles
 
@@ -40,6 +41,7 @@ class Applications(Service):
 
     def __init__(self, node: LocalNode, secret: bytes) -> None:
         self._node = node
+        self._revocations = Revocations(node)
         self._secret = hmac.digest(secret, b"torpor key ids 1", "sha256")
         self._creations = Rates[str](KEYS_A_DAY / 86400, KEYS_A_DAY, KEYS)
 
@@ -95,6 +97,7 @@ class Applications(Service):
         """Create an API key. The engine gets only the key's digest, so no recording contains its
         text. A caller never chooses the digest, because with the digest of another key it could
         change what that key may do."""
+        await self._revocations.check(request.caller)
         derived_id = self._derived_id(arguments.app, request) if request.idempotency_key else ""
         valid = self._valid_keys()
         if request.caller.scope != "operator":
@@ -117,6 +120,11 @@ class Applications(Service):
         request.audited |= {"id": key_id, "scope": arguments.scope}
         requested = msgspec.structs.asdict(arguments)
         return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **requested)
+
+    @handles(operations.CONFIRM_KEY)
+    async def confirm_key(self, _arguments: Arguments, request: Request) -> Changed:
+        await self._revocations.check(request.caller)
+        return Changed(f"the API key {request.caller.key} is not revoked")
 
     def _derived_id(self, app: str, request: Request) -> str:
         """Return the id for the key of a request with an idempotency key. It is the same on all
@@ -170,4 +178,4 @@ class Applications(Service):
             request.audited.setdefault("app", min(owners, default=""))
         if arguments.app and owners != {arguments.app}:
             raise Rejected(f"no key {arguments.id[:64]!r} of {arguments.app} is known here")
-        return Changed(await self._node.command(lambda number: RevokeKey(0, number, arguments.id)))
+        return Changed(await self._revocations.revoke(arguments.id))
