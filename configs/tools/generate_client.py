@@ -64,13 +64,14 @@ from typing import Final, Literal, NamedTuple
 
 class Operation(NamedTuple):
     """How the command calls one operation. ``path`` is the operation's HTTP endpoint, if it has
-    one. ``many`` means that the result is a list, which arrives in pages."""
+    one. ``many`` means that the result is a list, which arrives in pages. ``needs`` says whether
+    only an operator, or only the control socket, may call it."""
 
     method: Literal["GET", "POST"]
     path: str
     timeout_s: float
     many: bool = False
-    only_on_node: bool = False
+    needs: Literal["key", "operator", "node"] = "key"
 
 
 OPERATIONS: Final = '''
@@ -94,7 +95,9 @@ def operations(target: Path) -> str:
     """Return the text of the command's table of operations."""
     rows = ""
     for name, declared in OPERATIONS.items():
-        flags = ", many=True" * declared.many + ", only_on_node=True" * (declared.access == "node")
+        flags = ", many=True" if declared.many else ""
+        if declared.access in ("operator", "node"):
+            flags += f", needs={declared.access!r}"
         fields = f"{declared.method!r}, {declared.path!r}, {declared.timeout_s}{flags}"
         rows += f"{name!r}: Operation({fields}),\n"
     return ruff(f"{_OPERATIONS_HEAD}{{\n{rows}}}\n", target, "format")

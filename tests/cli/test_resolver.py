@@ -252,3 +252,29 @@ def test_the_url_of_the_local_node_counts_as_that_node(
     create = f"TORPOR_KEY=wrong create {node.app}/a --data-dir {node.data}"
     torpor(f"TORPOR_URL={node.gateway} {create}", 2)
     torpor(f"TORPOR_URL={DEAD} {create}")
+
+
+@pytest.mark.real
+def test_key_in_the_environment_limits_all_commands_but_those_of_an_operator(
+    three: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = three[0]
+    monkeypatch.setattr(resolver, "DATA_DIR", node.data)
+    database = f"{node.app}/kept"
+    torpor(f"create {database}")
+    reader = torpor(f"key create --app {node.app} --scope read").stdout.strip()
+    for shell in (f"TORPOR_URL={node.gateway} TORPOR_KEY={reader}", f"TORPOR_KEY={reader}"):
+        for command in (
+            f"drop {database} --yes",
+            f"drop {database} --erase --yes",
+            f"set {database} --block-reads on",
+            f"sleep {database}",
+            f"key create --app {node.app} --scope admin",
+            f"key revoke {reader.split('_')[1]}",
+            f"migrate undo --match {node.app}/* --yes",
+        ):
+            assert "TORPOR_KEY" in torpor(f"{shell} {command}", 2).stderr, command
+        assert "key=" not in torpor(f"{shell} console").stdout
+        for command in ("status", "nodes", f"inspect {database}", "key create --scope operator"):
+            torpor(f"{shell} {command}")
+    torpor(f"TORPOR_KEY={node.key} drop {database} --yes")

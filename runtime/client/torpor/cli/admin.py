@@ -1,7 +1,7 @@
 """Sends the requests of ``torpor`` to a node, and prints its responses.
 
-A request goes through the control socket of a node on this machine, or else to the management API
-of a gateway.
+A request goes to the management API of a gateway, where its key limits it. Without a key, it goes
+through the control socket of a node on this machine.
 
 Every command loads this file, so slow imports are deferred to the functions that need them.
 """
@@ -39,6 +39,8 @@ class Admin:
 
     def __init__(self) -> None:
         self.options = Options()
+        self.needs_operator = False
+        """A command sets this if its arguments are such that only an operator may run it."""
 
     @property
     def as_json(self) -> bool:
@@ -74,10 +76,7 @@ class Admin:
     def request(self, do: str, **arguments: object) -> Answered:
         """Run the management operation named ``do`` on the selected cluster, and return the decoded
         response. The arguments are as in :func:`torpor.cli.rpc.request`. Raises :class:`Failed`."""
-        # The control socket checks no key, so it would ignore the restrictions of a key that the
-        # user has given. Such a request goes through the gateway instead.
-        with_key = self.options.key or self.options.key_file
-        if isinstance(self.cluster, Remote) or (with_key and not OPERATIONS[do].only_on_node):
+        if isinstance(self.cluster, Remote) or self._is_limited_by_key(do):
             return self.gateways.request(do, arguments)
         try:
             return rpc.request(self.cluster.data_dir, do, **arguments)
@@ -87,6 +86,17 @@ class Admin:
             named = self.options.data_dir or self.options.config
             advice = "" if named else ", or use torpor login URL"
             raise Unusable(f"{unreachable}{advice}") from None
+
+    def _is_limited_by_key(self, do: str) -> bool:
+        """Return whether an operation has to avoid the local node's control socket, which would
+        ignore the limits of the key that the user has given."""
+        needs = OPERATIONS[do].needs
+        if needs == "node":
+            return False
+        if needs == "operator" or self.needs_operator:
+            # TORPOR_KEY is for the application in this shell, and must not break `torpor status`.
+            return bool(self.options.key or self.options.key_file)
+        return bool(self.cluster.key)
 
     def name_cluster(self) -> None:
         """Print on standard error which cluster is about to be changed. A command that destroys

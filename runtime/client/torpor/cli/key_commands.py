@@ -62,6 +62,7 @@ def create(
     row_limit: int | None,
 ) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
+    admin.needs_operator = scope == "operator"
     caller = admin.request("whoami")
     if app is None and scope != "operator" and not caller["app"]:
         raise click.UsageError("Missing option '--app'.")

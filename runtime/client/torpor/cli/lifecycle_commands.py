@@ -195,6 +195,7 @@ def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
     if database is None:
+        admin.needs_operator = True
         answer = admin.request("sleep", all=True)
         admin.show(answer, answer["detail"])
         return

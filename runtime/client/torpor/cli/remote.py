@@ -146,4 +146,4 @@ def _key_source_hint(key: str) -> str:
     login."""
     if key != os.environ.get("TORPOR_KEY"):
         return ""
-    return ". The key came from TORPOR_KEY: give --profile for a login, or --data-dir on a node"
+    return ". The key came from TORPOR_KEY: give --profile for a login, or unset it on a node"

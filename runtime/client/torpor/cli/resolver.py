@@ -135,7 +135,7 @@ def _from_environment(key: str) -> Local | Remote | None:
         return _of_node(Path(data_dir), key) if data_dir else None
     # `torpor up` tells its user to export TORPOR_URL with an application's key, which may not run
     # `torpor status`. So a URL that leads to the local node selects that node, whose control socket
-    # needs no key.
+    # serves an operator's commands.
     directory = Path(data_dir) if data_dir else _default_data_dir()
     if _serves(directory, url, timeout_s=None if data_dir else _PROBE_S):
         return Local(directory.absolute(), key or _environment_key())
