@@ -35,6 +35,7 @@ EXAMPLES: Final = {
         "Sign up and serve",
         "Migrate all tenants",
         "Work on one tenant",
+        "Run jobs",
         "Run your tests",
     ),
     "specs/guide/fastapi.md": ("Sessions", "Sign up and serve", "Deploy", "Roll back"),

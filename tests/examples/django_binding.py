@@ -403,8 +403,8 @@ def test_tenant_cannot_clear_the_cache_of_all():
     assert cache.get("kept") is None
 
 
-def test_checks_report_file_fields_and_middleware_outside_the_tenant():
-    for place, ids in [("append", {"torpor.W001"}), ("prepend", {"torpor.W001", "torpor.E001"})]:
+def test_check_reports_middleware_outside_the_tenant():
+    for place, ids in [("append", set()), ("prepend", {"torpor.E001"})]:
         with modify_settings(MIDDLEWARE={place: "django.middleware.cache.UpdateCacheMiddleware"}):
             assert {message.id for message in checks.run_checks()} == ids
 

@@ -6,8 +6,9 @@ commands ``migrate_tenants`` and ``in_tenant``.
 
 Start with ``base``, which is the backend. ``scope`` knows the tenant of the running code, and
 ``tenants`` creates, lists and drops tenants. ``middleware`` chooses the tenant of a request.
-``binding`` keeps objects, signatures and cached values in their tenant. ``diagnosis`` explains the
-errors of a tenant that was dropped or lacks a migration.
+``binding`` keeps objects, signatures and cached values in their tenant, ``files`` does so for
+uploads, and ``jobs`` and ``celery_jobs`` for queues. ``diagnosis`` explains the errors of a
+tenant that was dropped or lacks a migration.
 """
 
 from torpor.django.scope import current_tenant, tenant

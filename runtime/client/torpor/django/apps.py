@@ -30,4 +30,4 @@ class TorporConfig(AppConfig):
         if self.has_tenants:
             binding.install()
             register(checks.check_middleware)
-            register(checks.check_files)
+            register(checks.check_queues)

@@ -6,7 +6,8 @@ their data apart. There are two rules:
 
 - An object in memory is *bound* to its tenant: it remembers that tenant, and raises an error if
   another is current when it is used. This holds for model instances, QuerySets and sessions.
-- A value that leaves the process has the tenant in its key. This holds for signatures and caches.
+- A value that leaves the process has the tenant in its key. This holds for signatures and caches,
+  and for ``files`` and ``jobs``, which have their own modules.
 
 Django has a public hook only for routing, so :func:`install` patches everything else. It is called
 only in a project that has tenants.
@@ -22,8 +23,9 @@ import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy
-from functools import cache, partial, wraps
+from functools import cache, partial
 from importlib import import_module
+from importlib.util import find_spec
 from threading import Thread
 from types import SimpleNamespace
 from typing import Any
@@ -35,14 +37,16 @@ from django.core.cache.backends.base import BaseCache
 from django.core.cache.backends.db import DatabaseCache
 from django.core.cache.backends.dummy import DummyCache
 from django.db import DEFAULT_DB_ALIAS, ProgrammingError, models, router
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.base import Model, ModelState
 from django.db.models.query import QuerySet, RawQuerySet
 from django.db.models.sql import Query, RawQuery
 from django.utils import crypto
 from django.utils.module_loading import import_string
 
-from torpor.django import scope
+from torpor.django import files, jobs, scope
 from torpor.django.compiler import SQLCompiler
+from torpor.django.patching import wrap
 
 
 @cache
@@ -58,25 +62,25 @@ def install() -> None:
     _check_arguments(Model, "_prepare_related_fields_for_save")  # for bulk writes
     _check_arguments(models.ForeignObject, "get_local_related_value", "get_foreign_related_value")
     _check_arguments(QuerySet, "contains")
-    _wrap(Model, "__eq__", _equals)
+    wrap(Model, "__eq__", _equals)
     if apps.is_installed("django.contrib.contenttypes"):
         fields = import_module("django.contrib.contenttypes.fields")
-        _wrap(fields, "create_generic_related_manager", _create_generic_manager)
+        wrap(fields, "create_generic_related_manager", _create_generic_manager)
 
     # A QuerySet's tenant is kept in its query, so that copies and subqueries have it too.
     for kind in (QuerySet, RawQuerySet):
-        _wrap(kind, "__init__", _init_queryset)
-        _wrap(kind, "iterator", _iterate_copy)
+        wrap(kind, "__init__", _init_queryset)
+        wrap(kind, "iterator", _iterate_copy)
         kind.db = property(partial(_checked_alias, kind.db.fget))
         _bind_attribute(kind, "_result_cache", "QuerySet's result", lambda queryset: queryset.db)
-    _wrap(QuerySet, "aiterator", _iterate_copy)
-    _wrap(Query, "combine", _inherit_from_argument)
-    _wrap(Query, "check_query_object_type", _inherit_from_argument)
-    _wrap(RawQuery, "clone", _clone_raw_query)
-    _wrap(RawQuery, "__iter__", _checked_rows)
-    _wrap(SQLCompiler, "results_iter", _checked_rows)
-    _wrap(SQLCompiler, "as_sql", _checked_sql)
-    _wrap(models.query, "prefetch_one_level", _prefetch)
+    wrap(QuerySet, "aiterator", _iterate_copy)
+    wrap(Query, "combine", _inherit_from_argument)
+    wrap(Query, "check_query_object_type", _inherit_from_argument)
+    wrap(RawQuery, "clone", _clone_raw_query)
+    wrap(RawQuery, "__iter__", _checked_rows)
+    wrap(SQLCompiler, "results_iter", _checked_rows)
+    wrap(SQLCompiler, "as_sql", _checked_sql)
+    wrap(models.query, "prefetch_one_level", _prefetch)
 
     _bind_attribute(SessionBase, "_SessionBase__session_key", "session", lambda _: DEFAULT_DB_ALIAS)
     SessionBase._session = property(_session_data)
@@ -92,24 +96,18 @@ def install() -> None:
     )
     for backend in {import_string(options["BACKEND"]) for options in settings.CACHES.values()}:
         if not issubclass(backend, (DatabaseCache, DummyCache)):
-            _wrap(backend, "clear", _clear_cache)
+            wrap(backend, "clear", _clear_cache)
 
-    _wrap(Thread, "start", scope.start_thread)
-    _wrap(ThreadPoolExecutor, "submit", scope.submit_job)
+    files.install()
+    jobs.install()
+    if find_spec("celery"):
+        import_module("torpor.django.celery_jobs").install()
+
+    wrap(BaseDatabaseWrapper, "on_commit", scope.on_commit)
+    wrap(Thread, "start", scope.start_thread)
+    wrap(ThreadPoolExecutor, "submit", scope.submit_job)
     if hasattr(os, "register_at_fork"):  # Windows cannot fork.
         os.register_at_fork(after_in_child=scope.after_fork)
-
-
-def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
-    """Replace the function ``name`` of ``owner`` with ``wrapper``, which receives the original
-    function as its first argument."""
-    original = getattr(owner, name)
-
-    @wraps(original)
-    def wrapped(*args: Any, **options: Any) -> Any:
-        return wrapper(original, *args, **options)
-
-    setattr(owner, name, wrapped)
 
 
 def _require_same_tenant(what: str, origin: str | None, current: str | None) -> None:
@@ -162,7 +160,7 @@ def _check_arguments(owner: type, *names: str) -> None:
         return method(*args, **options)
 
     for name in names:
-        _wrap(owner, name, checked)
+        wrap(owner, name, checked)
 
 
 class _Router:

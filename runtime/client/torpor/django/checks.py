@@ -1,5 +1,5 @@
 """Django system checks for the parts of tenant isolation that cannot be enforced at run time: the
-order of the middleware, and file storage."""
+order of the middleware, and the database of a queue."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
@@ -11,7 +11,7 @@ from typing import Any, Final
 from django.apps import apps
 from django.conf import settings
 from django.core import checks
-from django.db.models import FileField
+from django.db import DEFAULT_DB_ALIAS, connections, router
 from django.utils.module_loading import import_string
 
 from torpor.django.middleware import TenantMiddleware
@@ -35,13 +35,29 @@ def check_middleware(**_: Any) -> list[checks.CheckMessage]:
     return []
 
 
-def check_files(**_: Any) -> list[checks.CheckMessage]:
-    """Warn if any model has a file field, because all tenants share the file storage. A check
-    cannot tell whether the files' paths keep the tenants apart."""
-    fields = (field for model in apps.get_models() for field in model._meta.local_fields)
-    names = [str(field) for field in fields if isinstance(field, FileField)]
-    if not names:
+def check_queues(**_: Any) -> list[checks.CheckMessage]:
+    """Report each backend of ``django.tasks`` that would store a job in the tenant that enqueues
+    it. A worker runs outside any tenant, so it would never find that job."""
+    if not hasattr(connections[DEFAULT_DB_ALIAS], "database_of"):
         return []
-    message = f"All tenants share the file storage of {', '.join(names)}."
-    hint = "Put current_tenant() into the paths, and then add this id to SILENCED_SYSTEM_CHECKS."
-    return [checks.Warning(message, hint=hint, id="torpor.W001")]
+    errors = []
+    for name, options in getattr(settings, "TASKS", {}).items():
+        if labels := _models_in_tenant(import_string(options["BACKEND"])):
+            message = f"The queue {name!r} stores jobs in each tenant, where no worker looks."
+            hint = f"Route {', '.join(labels)} to another alias of DATABASES than 'default'."
+            errors.append(checks.Error(message, hint=hint, id="torpor.E002"))
+    return errors
+
+
+def _models_in_tenant(backend: type) -> list[str]:
+    """Return the models of a backend's application that are read or written in the tenant. That is
+    the application of its most basic class with models, because a project may subclass it."""
+    for base in reversed(backend.__mro__):
+        config = apps.get_containing_app_config(base.__module__)
+        if config and config.models:
+            return [
+                model._meta.label
+                for model in config.get_models()
+                if DEFAULT_DB_ALIAS in (router.db_for_read(model), router.db_for_write(model))
+            ]
+    return []

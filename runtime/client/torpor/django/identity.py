@@ -1,9 +1,10 @@
-"""Tells a tenant from an earlier one of the same name, whose signatures and cached values it must
-not accept.
+"""Tells a tenant from an earlier one of the same name, whose signatures, cached values, files
+and jobs it must not get.
 
 A tenant's *identity* is the id that its database had when it became a tenant. A request for that id
 would cost each page a round trip, so the database stores it in a view, which the page cache can
-read. The view also has the database's name, because a fork copies it.
+read. The view also has the database's name, because a fork copies it. A third column has the
+folders whose files the tenant has inherited.
 
 The tenants that a project had before it got these views keep an empty identity, so that their
 signatures stay valid. The template gets its view after all of them, and so marks the point from
@@ -15,23 +16,58 @@ which a database without a view, such as an import, is a new tenant.
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Any, Final
+
+from attrs import frozen
+from django.db import transaction
 
 from torpor import dbapi
 
 VIEW: Final = "torpor_tenant"
+FOLDERS: Final = "_tenants"
+"""The folder of each file storage that has the folders of all tenants."""
+ROOT: Final = "."
+"""The top of a file storage, where all tenants kept their files before they had folders."""
 
 
-def read(connection: Any, tenant: str) -> str:
+@frozen
+class Identity:
+    database: str
+    id: str
+    sources: tuple[str, ...] = ()
+    """The folders of the databases of which this one is a fork, the nearest first. The last is
+    ``ROOT`` if the tenant, or its source, is older than the folders."""
+    is_new_fork: bool = False
+    """Whether the database's view is still that of its source."""
+
+    @property
+    def folder(self) -> str:
+        """The tenant's folder. The name is part of the hash because the id may be empty."""
+        digest = sha256(f"{self.database}#{self.id}".encode()).hexdigest()
+        return f"{FOLDERS}/{digest[:20]}"
+
+
+def read(connection: Any, tenant: str) -> Identity:
     """Return a tenant's identity. Raises :class:`torpor.dbapi.Error` and
     :class:`torpor.TorporError`."""
-    stored_for, identity = _stored(connection, tenant)
+    stored = _stored(connection, tenant)
     database = connection.database_of(tenant)
-    if stored_for == database:
-        return identity
-    if not stored_for and not _template_has_view(connection):
-        return ""
-    return connection.torpor.database(database).info().id
+    if stored and stored.database == database:
+        return stored
+    if not stored and not _template_has_view(connection):
+        return Identity(database, "", (ROOT,))
+    database_id = connection.torpor.database(database).info().id
+    if not stored:
+        return Identity(database, database_id)
+    return Identity(database, database_id, _inherited(connection, stored), is_new_fork=True)
+
+
+def _inherited(connection: Any, source: Identity) -> tuple[str, ...]:
+    # A new tenant does not inherit ROOT, which may have files of an earlier one of its name.
+    if source.database == connection.database_of(template_of(connection)):
+        return (source.folder,)
+    return (source.folder, *source.sources)
 
 
 def is_missing(error: dbapi.Error) -> bool:
@@ -40,12 +76,11 @@ def is_missing(error: dbapi.Error) -> bool:
 
 def _template_has_view(connection: Any) -> bool:
     try:
-        stored_for, _ = _stored(connection, template_of(connection))
+        return _stored(connection, template_of(connection)) is not None
     except dbapi.Error as error:
         if not is_missing(error):
             raise
         return False
-    return bool(stored_for)
 
 
 def template_of(connection: Any) -> str:
@@ -54,26 +89,46 @@ def template_of(connection: Any) -> str:
     return "template" if connection.database_of("") else f"{connection.address.database}-template"
 
 
-def _stored(connection: Any, tenant: str) -> tuple[str, str]:
-    """Return the name and the identity in a tenant's view, or empty texts if it has none."""
+def _stored(connection: Any, tenant: str) -> Identity | None:
+    """Return what a tenant's view says, or None if it has none."""
     try:
-        return connection.read_tenant(tenant, f"SELECT name, id FROM {VIEW}")  # noqa: S608
+        row = connection.read_tenant(tenant, f"SELECT * FROM {VIEW}")  # noqa: S608
     except dbapi.OperationalError as error:
         if f"no such table: {VIEW}" not in str(error):
             raise
-        return "", ""
+        return None
+    sources = row[2] if len(row) > 2 else ROOT  # A view without sources is older than the folders.
+    return Identity(row[0], row[1], tuple(sources.split()))
 
 
-def store(connection: Any, tenant: str, identity: str) -> None:
-    """Write a tenant's view. Names and ids contain no quotes, so they can stand in the SQL."""
-    name = connection.database_of(tenant)
-    create = f"CREATE VIEW {VIEW} (name, id) AS SELECT '{name}', '{identity}'"
-    statements = [f"DROP VIEW IF EXISTS {VIEW}", create]
-    connection.torpor.database(name).transaction(statements, idempotency_key=True)
+def _statements(own: Identity) -> list[str]:
+    """Return the SQL that writes a view. Names, ids and folders contain no quotes."""
+    values = f"'{own.database}', '{own.id}', '{' '.join(own.sources)}'"
+    create = f"CREATE VIEW {VIEW} (name, id, sources) AS SELECT {values}"
+    return [f"DROP VIEW IF EXISTS {VIEW}", create]
+
+
+def _store(connection: Any, own: Identity) -> None:
+    connection.torpor.database(own.database).transaction(_statements(own), idempotency_key=True)
+
+
+def store_new(connection: Any, tenant: str, database_id: str) -> None:
+    """Write the view of a tenant that has just been forked from the template."""
+    template = _stored(connection, tenant)
+    sources = _inherited(connection, template) if template else ()
+    _store(connection, Identity(connection.database_of(tenant), database_id, sources))
 
 
 def store_if_missing(connection: Any, tenant: str) -> None:
     """Give a view of its own to a tenant that ``create_tenant`` has not made."""
-    stored_for, _ = _stored(connection, tenant)
-    if stored_for != connection.database_of(tenant):
-        store(connection, tenant, read(connection, tenant))
+    stored = _stored(connection, tenant)
+    if not stored or stored.database != connection.database_of(tenant):
+        _store(connection, read(connection, tenant))
+
+
+def store_in_block(connection: Any, own: Identity) -> None:
+    """Write the current tenant's view through Django's own connection. Another one would wait for
+    the write lock of the caller's ``atomic`` block."""
+    with transaction.atomic(connection.alias), connection.cursor() as cursor:
+        for statement in _statements(own):
+            cursor.execute(statement)

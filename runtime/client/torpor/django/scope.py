@@ -12,10 +12,10 @@ to a different database in each tenant.
 from __future__ import annotations
 
 import inspect
-from collections.abc import Generator, Iterator, MutableMapping
+from collections.abc import Generator, Iterable, Iterator, MutableMapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial
+from functools import partial, wraps
 from types import FrameType
 from typing import Any, Final
 
@@ -36,7 +36,8 @@ no tenant, which means the database in the setting ``NAME``."""
 NO_PATTERN: Final = 'set TORPOR_TENANTS to the pattern of the names of tenants, such as "t-*"'
 _UNKNOWN_TENANT: Final = "?"
 """The placeholder for the tenant of a thread or process that was started inside a ``tenant()``
-block, and has not entered one itself. :func:`current_tenant` raises an error for it."""
+block and has not entered one itself, or of a job whose tenant is gone.
+:func:`current_tenant` raises an error for it."""
 
 
 @frozen
@@ -46,7 +47,7 @@ class _Scope:
     """The stack frame of the import that was running when the ``tenant()`` block was entered, or
     None."""
     caches: dict[str, dict[Any, Any]] = Factory(dict)
-    identities: dict[str, str | dbapi.Error] = Factory(dict)
+    identities: dict[str, identity.Identity | dbapi.Error] = Factory(dict)
     """The identities of the tenants that the block has read, by alias."""
 
 
@@ -106,7 +107,7 @@ def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
     if name == _UNKNOWN_TENANT:
         raise ProgrammingError(
             "this thread or process was started inside a tenant, but has none itself: pass it "
-            "current_tenant(), and enter tenant() there"
+            "current_tenant(), and enter tenant() there. In a job, its tenant is not available"
         )
     return name
 
@@ -122,26 +123,32 @@ def key_prefix() -> str:
     prefix = ""
     for alias in sorted(current_tenants()):
         if name := current_tenant(alias):
-            own = _identity_of(alias, name)
+            own = _id_for_keys(alias, name)
             prefix += f"{alias}={name}#{own}/" if own else f"{alias}={name}/"
     return prefix
 
 
-def _identity_of(alias: str, name: str) -> str:
+def _id_for_keys(alias: str, name: str) -> str:
+    try:
+        return identity_of(alias, name).id
+    except dbapi.Error as error:
+        if not identity.is_missing(error):
+            raise
+        return "missing"  # The block may yet create the tenant, so this is not kept.
+
+
+def identity_of(alias: str, name: str) -> identity.Identity:
+    """Return the identity of ``name``, the current tenant of ``alias``. Each block reads it once.
+    Raises what :func:`torpor.django.identity.read` raises."""
     identities = _scope.get().identities
     if alias not in identities:
-        try:
-            identities[alias] = identity.read(connections[alias], name)
-        except dbapi.Error as error:
-            if not identity.is_missing(error):
-                raise
-            return "missing"  # The block may yet create the tenant, so this is not kept.
+        identities[alias] = identity.read(connections[alias], name)
     if isinstance(own := identities[alias], dbapi.Error):
         raise own
     return own
 
 
-def remember_identity(own: str | dbapi.Error) -> None:
+def remember_identity(own: identity.Identity | dbapi.Error) -> None:
     """Give the current block the default alias's identity, or the error of its read. Another read
     would block the event loop of an asynchronous view, and with it all other tenants."""
     _scope.get().identities[DEFAULT_DB_ALIAS] = own
@@ -197,6 +204,24 @@ def _unknown_tenants() -> Tenants:
 def submit_job(submit: Any, pool: Any, job: Any, /, *args: Any, **options: Any) -> Any:
     """Wrap ``ThreadPoolExecutor.submit``, so that each job runs in the tenant that submits it."""
     return submit(pool, partial(_run_in, _scope.get(), job), *args, **options)
+
+
+def on_commit(register: Any, connection: Any, func: Any, *args: Any, **options: Any) -> None:
+    """Wrap ``on_commit``, so that a callback runs in the tenant that registers it. The transaction
+    of another alias may end only after that tenant's block."""
+    if current_tenants():
+        func = wraps(func)(partial(_run_in, _scope.get(), func))
+    register(connection, func, *args, **options)
+
+
+@contextmanager
+def without_database(aliases: Iterable[str]) -> Generator[None]:
+    """Within this block, these aliases lead to no database, not even to that in ``NAME``."""
+    token = _scope.set(_Scope(dict.fromkeys(aliases, _UNKNOWN_TENANT)))
+    try:
+        yield
+    finally:
+        _scope.reset(token)
 
 
 def _run_in(scope: _Scope, function: Any, /, *args: Any, **options: Any) -> Any:

@@ -46,7 +46,7 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
             f"the database {template} does not exist: run `manage.py migrate_tenants` first"
         ) from None
     forget_identities()
-    identity.store(connection, name, fork.id)
+    identity.store_new(connection, name, fork.id)
 
 
 def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
@@ -82,7 +82,7 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
     return True
 
 
-def identity_for_page(name: str) -> str | dbapi.Error:
+def identity_for_page(name: str) -> identity.Identity | dbapi.Error:
     """Return the identity of a tenant of the default alias, or the error of its read. That read
     gets the page cache's lease, which the page's first query would otherwise have to request.
     Raises LookupError if there is no such tenant."""
