@@ -5,8 +5,8 @@ they are bounded here, before they cost the node anything. Within one interval:
 
 - The first of equal events is sent at once. Its repetitions become one more entry, with a count.
 - A caller gets :data:`DETAILED` different entries for each operation and outcome. Further events
-  are counted without their address and arguments. Successful ones keep their database, so that no
-  flood can hide whose data was read.
+  are counted without their address and arguments. They keep a token's ``iss`` and ``sub``, and
+  successful ones their database, so that no flood can hide who has read whose data.
 """
 
 from __future__ import annotations
@@ -51,8 +51,9 @@ class Auditor:
         if problem is not None:
             outcome = "unknown" if call.failure(problem).may_have_committed else problem.type
         template = Audited(self._worker, "", b"", call.caller.who, "", outcome, call.address)
+        origin = {"app": call.app, **dict(call.caller.audited_claims)}
         for operation, arguments in call.changes:
-            encoded = msgspec.json.encode({"app": call.app} | arguments)
+            encoded = msgspec.json.encode(origin | arguments)
             self._send(
                 evolve(template, operation=operation, arguments=encoded, request_id=call.request_id)
             )
@@ -65,11 +66,11 @@ class Auditor:
             event = evolve(
                 template,
                 operation=access.operation,
-                arguments=msgspec.json.encode({"app": call.app} | arguments),
+                arguments=msgspec.json.encode(origin | arguments),
                 outcome=access.outcome or outcome,
                 is_change=False,
             )
-            summary = {"app": call.app}
+            summary = dict(origin)
             if event.outcome == "ok":
                 summary["name"] = arguments.get("name", "")
             self._count(event, call.request_id, msgspec.json.encode(summary))

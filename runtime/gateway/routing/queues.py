@@ -280,6 +280,7 @@ class Queues:
             call.idempotency_key,
             call.caller.credential,
             0 if expires == math.inf else int(expires),
+            call.caller.audited_claims,
         )
         abandoned = Abandoned(self._config.worker, order.request)
         # A client with an idempotency key may come back for the result, so its operation goes on.

@@ -40,10 +40,9 @@ def values(settings: Settings, issuers: Iterable[Issuer], secret: Secret | None)
 
 
 def _described(issuer: Issuer) -> str:
-    """Describe an issuer without its empty fields, which the previous release lacks, and without
-    the keys from a URL, which each node fetches at another time."""
+    """Describe an issuer without the keys from a URL, which each node fetches at another time."""
     configured = evolve(issuer, key=b"") if issuer.jwks_url else issuer
-    return repr(tuple(value for value in astuple(configured) if value))
+    return repr(astuple(configured))
 
 
 def differences(reported: Mapping[str, Mapping[str, str]]) -> Iterator[Finding]:

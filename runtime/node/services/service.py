@@ -85,6 +85,8 @@ class Request:
     idempotency_key: str = ""
     expires: int = 0
     """When the caller's key or token expires, in Unix seconds, or 0 if it never does."""
+    audited_claims: tuple[tuple[str, str], ...] = ()
+    """See :attr:`runtime.common.requests.calls.Caller.audited_claims`."""
     audited: dict[str, Any] = attrs.field(factory=dict[str, Any])
     """The arguments of the request's entry in the audit log. A handler may add to them."""
     resolved: Record | None = None

@@ -41,7 +41,7 @@ from runtime.common.channel.frames import (
     FromWorker,
     Hold,
     Issuers,
-    IssuersWanted,
+    IssuerWanted,
     Lease,
     Leave,
     MigrationSets,
@@ -71,7 +71,7 @@ from runtime.common.requests.problems import ApiError
 from runtime.common.settings.load import Address
 from runtime.common.settings.tls_pair import Pair
 from runtime.common.sql.sets import SYSTEM_APP
-from runtime.common.trust.credentials import Issuer, TokenKey
+from runtime.common.trust.credentials import TokenKey
 from runtime.common.trust.key_ring import new_key
 from runtime.node.network.cluster_ca import IssuedTls
 from runtime.node.workers.bind import GatewayFailed, bound
@@ -195,8 +195,9 @@ class GatewayHost:
     :func:`runtime.node.workers.process.start`. Tests replace it."""
     url: str = field(default="", init=False)
     """The URL for clients. It is empty until the socket is bound."""
-    issuer_keys_wanted: trio.Event = field(factory=trio.Event, init=False)
-    """Is set when a worker sends :class:`IssuersWanted`. Whoever reads the keys replaces it."""
+    issuer_keys_wanted: dict[int, trio.Event] = field(factory=dict[int, trio.Event], init=False)
+    """For each issuer's index, an event that :class:`IssuerWanted` sets. Whoever reads the keys
+    replaces it."""
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _sets: dict[str, bytes] = field(factory=dict[str, bytes], init=False)
@@ -402,8 +403,8 @@ class GatewayHost:
     def use_token_keys(self, keys: tuple[TokenKey, ...]) -> None:
         self._reconfigure(TokenKeys(keys), token_keys=keys)
 
-    def use_issuers(self, issuers: tuple[Issuer, ...]) -> None:
-        self._reconfigure(Issuers(issuers), issuers=issuers)
+    def use_issuers(self, frame: Issuers) -> None:
+        self._reconfigure(frame, issuers=frame.issuers)
 
     async def hold(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
         """Make the workers hold back new queries to the rqlited process number ``run`` of a
@@ -545,8 +546,9 @@ class GatewayHost:
         if isinstance(frame, Echo):
             worker.send(pack(frame))
             return
-        if isinstance(frame, IssuersWanted):
-            self.issuer_keys_wanted.set()
+        if isinstance(frame, IssuerWanted):
+            if frame.index in self.issuer_keys_wanted:
+                self.issuer_keys_wanted[frame.index].set()
             return
         if isinstance(frame, Unpinned):
             self.snapshots.on_frame(frame)

@@ -55,9 +55,9 @@ async def test_the_token_of_a_dropped_database_opens_no_newer_one(tmp_path: Path
 
 
 async def test_R90_a_token_of_scope_admin_issues_none_that_outlives_it() -> None:
-    issuer = Issuer("HS256", os.urandom(32), "torpor", "app", "scope")
+    issuer = Issuer("HS256", os.urandom(32), "torpor", "one", max_scope="admin")
     claims = {"aud": "torpor", "exp": time.time() + 3600, "app": "one", "scope": "admin"}
-    claims["database"] = "*"
+    claims["database"] = "users"
     headers = {"Authorization": f"Bearer {jwt.encode(claims, jwt.Key.from_secret(issuer.key))}"}
     async with gateway({USERS: ""}, issuers=(issuer,)) as w, w.client(headers=headers) as client:
         assert kind_of(await post(client, "create-token")) == "forbidden"

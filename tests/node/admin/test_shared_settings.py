@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
+from attrs import evolve
 
 from runtime.cli.spawned.cluster import node_rpc
 from runtime.common.settings.load import load
@@ -17,7 +18,7 @@ from tests.launcher import cluster, event
 
 
 def values(*changes: str, key: bytes = b"k" * 32, audience: str = "shop") -> dict[str, str]:
-    issuer = Issuer("HS256", key, audience, "app", "scope")
+    issuer = Issuer("HS256", key, audience, "app")
     return shared_settings.values(load(None, changes), [issuer], Secret(key))
 
 
@@ -48,11 +49,19 @@ def test_keys_are_compared_but_not_shown() -> None:
     assert len(summaries(a=values(), b=values(audience="other"))) == 1
 
 
-def test_issuer_is_compared_as_in_the_previous_release_and_without_fetched_keys() -> None:
-    described = repr(("HS256", b"k" * 32, "shop", "app", "scope", "database"))
-    assert values()["security.jwt"] == hashlib.sha256(described.encode()).hexdigest()
+@pytest.mark.parametrize(
+    "change", [{"application": "other"}, {"max_scope": "admin"}, {"allow_patterns": True}], ids=str
+)
+def test_issuer_that_may_grant_more_on_one_node_differs(change: dict[str, Any]) -> None:
+    issuer = Issuer("HS256", b"k" * 32, "shop", "app")
+    usual = shared_settings.values(load(None, ()), [issuer], None)
+    changed = shared_settings.values(load(None, ()), [evolve(issuer, **change)], None)
+    assert len(summaries(a=usual, b=changed)) == 1
+
+
+def test_issuer_is_compared_without_fetched_keys() -> None:
     before, after = (
-        Issuer("ES256", key, "shop", "app", "scope", jwks_url="https://h/k") for key in (b"", b"k")
+        Issuer("ES256", key, "shop", "app", jwks_url="https://h/k") for key in (b"", b"k")
     )
     settings = load(None, ())
     assert shared_settings.values(settings, [before], None) == shared_settings.values(

@@ -7,7 +7,9 @@ import ssl
 import threading
 import time
 from collections.abc import AsyncGenerator, Generator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -17,17 +19,17 @@ import jwt
 import pytest
 import trio
 from attrs import define, evolve, field
-from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from jwt.algorithms import ECAlgorithm, RSAAlgorithm
+from jwt.algorithms import ECAlgorithm, OKPAlgorithm, RSAAlgorithm
+from jwt.utils import base64url_encode
 
 from runtime.cli.spawned.cluster import node_rpc
-from runtime.common.requests.calls import Caller
 from runtime.common.requests.problems import ApiError
 from runtime.common.settings.load import JwtIssuer
 from runtime.common.trust.credentials import Issuer
 from runtime.common.trust.tokens import BadKey, Tokens, verification_key
-from runtime.node.workers.issuer_keys import IssuerKeys
+from runtime.node.workers.issuer_keys import COOLDOWN_S, IssuerKeys
 from runtime.node.workers.settings import read
 from tests.common.sql import hrana
 from tests.gateway.gateway_world import gateway
@@ -82,11 +84,12 @@ def serving(tls: ssl.SSLContext | None = None) -> Generator[Provider]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             provider.requests += 1
+            status, body = provider.response
             if provider.hangs:
                 provider.resumed.wait()
-            status, body = provider.response
             # Cloudflare, which is in front of several providers, rejects this user agent.
             self.send_response(403 if "urllib" in self.headers["User-Agent"] else status)
+            self.send_header("Location", provider.url)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
@@ -106,13 +109,16 @@ def serving(tls: ssl.SSLContext | None = None) -> Generator[Provider]:
             server.shutdown()
 
 
-@pytest.fixture(autouse=True)
-def no_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("no_proxy", "127.0.0.1")
-
-
 def status_with(url: str, text: str) -> int:
-    return httpx.get(f"{url}/v1/database/list", headers={"X-API-Key": text}, timeout=60).status_code
+    headers = {"X-API-Key": text}
+    response = httpx.get(
+        f"{url}/v1/database/list", headers=headers, timeout=60, trust_env=False, verify=False
+    )
+    return response.status_code
+
+
+def source_of(provider: Provider, algorithm: str = "ES256", issuer: str = ISS) -> JwtIssuer:
+    return JwtIssuer(algorithm, None, "torpor", APP, issuer=issuer, jwks_url=provider.url)
 
 
 @pytest.mark.parametrize(
@@ -148,14 +154,14 @@ def test_token_of_a_provider_opens_its_database_only_with_our_audience_and_issue
     key: Private, prefix: str, claims: dict[str, Any]
 ) -> None:
     names = [prefix + name for name in ("app", "scope", "database")]
-    issuer = Issuer("RS256", pem(RSA), "ours", *names, name=ISS)
+    issuer = Issuer("RS256", pem(RSA), "ours", "shop", *names, name=ISS)
     tokens = Tokens((issuer, evolve(issuer, algorithm="ES256", key=pem(OLD))), time.time)
     caller = tokens.verified(signed(key, claims)).caller
-    assert caller == Caller("shop", "read", "jwt", databases="acme")
+    assert caller.who == ("jwt", "shop", "read", "acme")
     for wrong, reason in (
         ({"aud": ["theirs"]}, "another audience"),
-        ({"iss": f"{ISS}theirs"}, "another issuer"),
-        ({"app_metadata": "text", names[0]: None}, "names no application"),
+        ({"iss": f"{ISS}theirs"}, "no entry of security.jwt"),
+        ({"app_metadata": "text", names[1]: None}, "names none of"),
     ):
         with pytest.raises(ApiError) as caught:
             tokens.verified(signed(key, claims | wrong))
@@ -165,7 +171,13 @@ def test_token_of_a_provider_opens_its_database_only_with_our_audience_and_issue
 def test_algorithm_accepts_only_keys_of_its_own_type_and_strength() -> None:
     weak = rsa.generate_private_key(65537, 1024)
     other_curve = ec.generate_private_key(ec.SECP384R1())
-    for algorithm, key in (("RS256", OLD), ("RS256", weak), ("ES256", RSA), ("ES256", other_curve)):
+    for algorithm, key in (
+        ("RS256", OLD),
+        ("RS256", weak),
+        ("ES256", RSA),
+        ("ES256", other_curve),
+        ("PS256", weak),
+    ):
         with pytest.raises(BadKey, match=f"{algorithm} needs"):
             verification_key(algorithm, pem(key))
 
@@ -182,7 +194,7 @@ def test_node_follows_the_rotation_of_a_provider_over_https_and_outlasts_its_fai
     with serving(tls) as provider:
         unusable = (jwk(RSA, use="enc", alg="RSA-OAEP"), jwk(OTHER, use="enc"), {"kty": "AKP"})
         provider.publish(*unusable, jwk(OLD), jwk(RSA, use="sig", alg="RS256"))
-        source = {"jwks_url": provider.url, "issuer": ISS, "audience": "torpor"}
+        source = {"jwks_url": provider.url, "issuer": ISS, "audience": "torpor", "application": APP}
         issuers = [source | {"algorithm": algorithm} for algorithm in ("ES256", "RS256")]
         with blocking_cluster(tmp_path, 1, security={"jwt": issuers}, gateway={"workers": 1}) as (
             node,
@@ -193,15 +205,16 @@ def test_node_follows_the_rotation_of_a_provider_over_https_and_outlasts_its_fai
                 socket.post(hrana.execute("SELECT 1"))
                 assert socket.receive()["type"] == "response_ok"
                 provider.publish(*unusable, jwk(NEW), jwk(RSA))
-                until(lambda: status_with(node.gateway, token(NEW)) == 200)
+                assert status_with(node.gateway, token(NEW)) == 200
                 socket.post(hrana.execute("SELECT 1"))
                 assert "has removed its key" in str(socket.receive())
 
             before, began = provider.requests, time.monotonic()
-            for number in range(30):
-                assert status_with(node.gateway, token(OTHER, kid=str(number))) == 401
-            rounds = 2 + (time.monotonic() - began) // 5
-            assert provider.requests - before <= rounds * len(issuers)
+            forged = [token(OTHER, kid=str(number)) for number in range(30)]
+            with ThreadPoolExecutor(len(forged)) as pool:
+                assert set(pool.map(partial(status_with, node.gateway), forged)) == {401}
+            rounds = 1 + (time.monotonic() - began) // COOLDOWN_S
+            assert provider.requests - before <= rounds
 
             provider.response = 503, b""
             blocking(node_rpc, node, "restart-gateway")
@@ -215,10 +228,10 @@ def test_node_follows_the_rotation_of_a_provider_over_https_and_outlasts_its_fai
 
 
 @asynccontextmanager
-async def polling(source: JwtIssuer) -> AsyncGenerator[tuple[IssuerKeys, str]]:
+async def polling(*sources: JwtIssuer) -> AsyncGenerator[tuple[IssuerKeys, str]]:
     """Yield the service that reads the keys of a real worker, and that worker's URL."""
-    async with gateway(issuers=(read(source),)) as world, trio.open_nursery() as nursery:
-        service = IssuerKeys((source,), world.host)
+    async with gateway(issuers=tuple(map(read, sources))) as world, trio.open_nursery() as nursery:
+        service = IssuerKeys(sources, world.host)
         nursery.start_soon(service.run)
         yield service, world.address
         nursery.cancel_scope.cancel()
@@ -238,6 +251,7 @@ async def test_keys_outlast_a_provider_that_fails_or_hangs_but_not_their_withdra
         many = json.dumps({"keys": [jwk(NEW)] * 33}).encode()
         for response, reason in (
             ((500, b"{}"), "Error 500"),
+            ((302, b""), "Error 302"),
             ((200, b"<html>"), "Expecting value"),
             ((200, b'{"error": "maintenance"}'), "missing required field `keys`"),
             ((200, b"[]"), "object"),
@@ -256,9 +270,100 @@ async def test_keys_outlast_a_provider_that_fails_or_hangs_but_not_their_withdra
         assert "has no key for ES256" in str(service.problems())
 
     with serving() as provider:
-        source = JwtIssuer("ES256", None, "torpor", issuer=ISS, jwks_url=provider.url)
-        async with polling(source) as (service, url):
+        async with polling(source_of(provider)) as (service, url):
             await trio.to_thread.run_sync(story, provider, service, url)
+
+
+@pytest.mark.slow
+async def test_key_that_is_published_during_a_read_or_just_after_one_works_at_once() -> None:
+    def story(provider: Provider, url: str) -> None:
+        until(lambda: provider.requests == 1)
+        with ThreadPoolExecutor(1) as pool:
+            status = pool.submit(status_with, url, token(NEW))
+            time.sleep(0.3)  # Let the token arrive while the first read hangs.
+            provider.publish(jwk(NEW))
+            provider.resumed.set()
+            assert status.result() == 200
+        provider.publish(jwk(OTHER))
+        assert status_with(url, token(OTHER)) == 200
+
+    with serving() as provider:
+        provider.publish(jwk(OLD))
+        provider.hangs = True
+        async with polling(source_of(provider)) as (_, url):
+            await trio.to_thread.run_sync(story, provider, url)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs", [False, True], ids=["fails", "hangs"])
+async def test_provider_without_keys_does_not_affect_the_tokens_of_another(hangs: bool) -> None:
+    def story(healthy: Provider, url: str) -> None:
+        assert status_with(url, token(OLD)) == 200
+        healthy.publish(jwk(NEW))
+        assert status_with(url, token(NEW)) == 200
+        assert status_with(url, token(OTHER)) == 401
+        assert status_with(url, token(OTHER, iss="nobody")) == 401
+
+    with serving() as broken, serving() as healthy:
+        broken.hangs = hangs
+        healthy.publish(jwk(OLD))
+        async with polling(source_of(broken, issuer="broken"), source_of(healthy)) as (_, url):
+            await trio.to_thread.run_sync(story, healthy, url)
+        assert broken.requests == 1
+
+
+def signed_as(algorithm: str, key: ed25519.Ed25519PrivateKey) -> str:
+    """Sign a token without PyJWT, which does not know the name Ed25519 by itself."""
+    header = base64url_encode(json.dumps({"alg": algorithm}).encode())
+    message = header + b"." + token(OLD).split(".")[1].encode()
+    return (message + b"." + base64url_encode(key.sign(message))).decode()
+
+
+@pytest.mark.slow
+async def test_published_key_needs_no_kid_and_may_use_either_name_of_eddsa(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    keys = [ed25519.Ed25519PrivateKey.generate() for _ in range(3)]
+    bare, named, renamed = (OKPAlgorithm.to_jwk(key.public_key(), as_dict=True) for key in keys)
+
+    def story(url: str) -> None:
+        for key in keys:
+            assert status_with(url, signed_as("EdDSA", key)) == 200
+            assert status_with(url, signed_as("Ed25519", key)) == 200
+
+    with serving() as provider, serving() as proxy:
+        monkeypatch.setenv("http_proxy", proxy.url.removesuffix("/jwks.json"))
+        monkeypatch.setenv("no_proxy", "")
+        provider.publish(bare, named | {"alg": "EdDSA"}, renamed | {"alg": "Ed25519"})
+        async with polling(source_of(provider, "EdDSA")) as (_, url):
+            await trio.to_thread.run_sync(story, url)
+        assert proxy.requests == 0, "a provider on loopback is read without the proxy"
+
+
+@pytest.mark.slow
+async def test_published_key_that_is_private_malformed_or_for_another_use_is_skipped() -> None:
+    unusable: list[Any] = [
+        ECAlgorithm.to_jwk(OLD, as_dict=True),
+        jwk(OLD, use="enc"),
+        jwk(OLD, key_ops=["deriveKey"]),
+        jwk(OLD, key_ops=7),
+        jwk(OLD, alg="ECDH-ES"),
+        jwk(OLD, x="AA"),
+        jwk(OLD, y=None),
+        {"kty": "EC"},
+        {"kty": "oct", "k": "c2VjcmV0"},
+        jwk(RSA),
+        "text",
+        None,
+    ]
+    with serving() as provider:
+        provider.publish(*unusable, jwk(NEW, key_ops=["verify"]))
+        async with gateway(issuers=(read(source_of(provider)),)) as world:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(IssuerKeys((source_of(provider),), world.host).run)
+                assert await trio.to_thread.run_sync(status_with, world.address, token(NEW)) == 200
+                nursery.cancel_scope.cancel()
+            assert world.host.config.issuers[0].key == pem(NEW)
 
 
 @pytest.mark.slow
@@ -279,5 +384,5 @@ async def test_key_file_is_read_again_and_may_have_several_keys(
         until(lambda: status_with(url, token(OLD)) == 401)
         assert (status_with(url, token(NEW)), service.problems()) == (200, [])
 
-    async with polling(JwtIssuer("ES256", file, "torpor", issuer=ISS)) as (service, url):
+    async with polling(JwtIssuer("ES256", file, "torpor", APP, issuer=ISS)) as (service, url):
         await trio.to_thread.run_sync(story, service, url)
