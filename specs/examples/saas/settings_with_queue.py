@@ -1,9 +1,8 @@
 """The settings, with the queue of django-tasks-db in a database of its own."""
 
-# ruff: noqa: F403, F405 (settings files build on each other in this way)
-
 import django
-from settings import *
+from settings import *  # noqa: F403
+from settings import APP, DATABASES, HOST, INSTALLED_APPS, TLS
 
 if django.VERSION < (6, 0):
     INSTALLED_APPS += ["django_tasks"]  # the backport of django.tasks

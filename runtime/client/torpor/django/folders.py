@@ -103,7 +103,7 @@ class TenantFolder:
     def _normalized(self, name: Any) -> str:
         name = os.fspath(name or "")
         if isinstance(self.storage, FileSystemStorage) and Path(name).is_absolute():
-            name = os.path.relpath(name, self.storage.location)
+            name = os.path.relpath(name, str(self.storage.location))
         normalized = posixpath.normpath(name.replace("\\", "/").lstrip("/"))
         if _is_within(normalized, ".."):
             raise SuspiciousFileOperation(f"the name {name!r} leaves the tenant's folder")
