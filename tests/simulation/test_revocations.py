@@ -19,7 +19,6 @@ from runtime.node.services.service import Request
 from tests.simulation import cluster
 from tests.simulation.cluster import APP, MACHINE, Machine
 from tests.simulation.life import Life
-from tests.simulation.test_management import Run, execute
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +35,7 @@ class Scene:
         self.monkeypatch = monkeypatch
 
     async def begin(self) -> None:
-        await execute(self.life, "t0", "CREATE TABLE cell (value)")
+        await self.life._insist(0, "POST database/create", database="t0")
         self.key = (await self.life._insist(0, "POST admin/key/create", scope="admin")).body
         await trio.sleep(1)
 
@@ -109,7 +108,7 @@ SCENES = {
 }
 
 
-def _play(run: Run, monkeypatch: pytest.MonkeyPatch, play: Any) -> None:
+def _play(run, monkeypatch, play) -> None:
     async def begin_and_play(life: Life) -> None:
         scene = Scene(life, monkeypatch)
         await scene.begin()
