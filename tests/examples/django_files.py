@@ -19,7 +19,8 @@ from django.core.exceptions import SuspiciousFileOperation
 from django.core.files.base import ContentFile
 from django.core.files.storage import FileSystemStorage, default_storage, storages
 from django.core.management import call_command
-from django.db import connection, models, transaction
+from django.db import ProgrammingError, connection, models, transaction
+from django.db.models.signals import post_save
 from django.test import override_settings
 
 from torpor import Admin
@@ -238,6 +239,18 @@ def test_fork_changes_only_its_copy_of_a_local_file(change, expected):
 
 
 @directory_and_s3
+def test_fork_cannot_reopen_an_inherited_file_to_write_it():
+    with tenant("t-a"):
+        name = upload(b"original")
+    with tenant("t-fork"):
+        file = default_storage.open(name)
+        file.close()
+        with pytest.raises(OSError, match="inherited"), file.open("wb"):
+            file.write(b"written")
+        assert read(file) == b"original"
+
+
+@directory_and_s3
 def test_new_tenant_reads_a_file_outside_the_folders_only_through_a_row():
     default_storage.save("default.png", ContentFile(b"shared"))
     with tenant("t-a"):
@@ -246,6 +259,79 @@ def test_new_tenant_reads_a_file_outside_the_folders_only_through_a_row():
         assert row("default.png").size == 6
         row("default.png").delete(save=False)
     assert stored("default.png") == b"shared"
+
+
+@directory_and_s3
+def test_row_of_a_tenant_does_not_reach_another_tenants_file():
+    with tenant("t-a"):
+        name = upload(b"of a")
+    with tenant("t-b"):
+        Document.objects.create(file=name)
+        with pytest.raises(FileNotFoundError):
+            read(Document.objects.last().file)
+
+
+def test_row_that_all_tenants_share_reaches_the_file_that_one_has_uploaded():
+    with connection.schema_editor() as editor:
+        editor.create_model(Document)
+    with tenant("t-a"):
+        name = upload(b"for all")
+    shared = Document.objects.create(file=name)
+    with tenant("t-b"):
+        assert read(shared.file) == b"for all"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda file: file.delete(),
+        lambda file: file.open("wb").close(),
+        lambda file: Path(file.path).unlink(),
+    ],
+)
+def test_row_of_a_fork_cannot_change_its_file_outside_the_fork(change):
+    with tenant("t-a"):
+        name = upload(b"original")
+    with tenant("t-fork"):
+        document = Document.objects.create(file=name)
+    with pytest.raises(ProgrammingError, match="belongs to tenant"):
+        change(document.file)
+    assert read(document.file) == b"original"
+
+
+def test_signal_of_an_upload_finds_only_the_tenants_files():
+    default_storage.save("older.pdf", ContentFile(b"of another"))
+    found = []
+
+    def look(**_):
+        found.append(default_storage.exists("older.pdf"))
+
+    post_save.connect(look, Document)
+    with tenant("t-a"):
+        upload(b"")
+    post_save.disconnect(look, Document)
+    assert found == [False]
+
+
+@directory_and_s3
+def test_copy_of_a_rows_file_has_the_tenants_bytes():
+    default_storage.save("report.txt", ContentFile(b"of another"))
+    with tenant("t-a"):
+        write("report.txt", b"of a")
+        assert stored(default_storage.save("copy.txt", row("report.txt"))) == b"of a"
+
+
+@pytest.mark.parametrize("origin", ["import", "fork"])
+def test_tenant_without_its_own_view_keeps_its_files_after_a_rename(origin):
+    name = f"t-by-{origin}"
+    database("t-a").fork(name)
+    if origin == "import":
+        database(name).execute("DROP VIEW torpor_tenant")
+    with tenant(name):
+        Path(default_storage.path("report.txt")).write_bytes(b"kept")
+    database(name).fork(f"{name}-renamed")
+    with tenant(f"{name}-renamed"):
+        assert stored("report.txt") == b"kept"
 
 
 def test_upload_does_not_hide_an_older_file_of_its_name():

@@ -110,14 +110,6 @@ def install() -> None:
         os.register_at_fork(after_in_child=scope.after_fork)
 
 
-def _require_same_tenant(what: str, origin: str | None, current: str | None) -> None:
-    if origin != current:
-        raise ProgrammingError(
-            f"this {what} belongs to tenant({origin!r}), but is used with tenant({current!r}): "
-            "use it inside its own tenant, or query again in this one"
-        )
-
-
 def _bind_attribute(owner: type, name: str, what: str, alias_of: Callable[[Any], str]) -> None:
     """Make the attribute ``name`` of a class raise an error if it is read in another tenant than
     the one in which it was set. A value of None can be read anywhere."""
@@ -130,7 +122,7 @@ def _bind_attribute(owner: type, name: str, what: str, alias_of: Callable[[Any],
         origin = attributes.get("_torpor_tenants", {})
         if attributes.get(name) is not None and origin != scope.current_tenants():
             alias = alias_of(self)
-            _require_same_tenant(what, origin.get(alias), scope.current_tenant(alias))
+            scope.require_same_tenant(what, origin.get(alias), scope.current_tenant(alias))
         return attributes.get(name)
 
     setattr(owner, name, property(read, write))
@@ -141,15 +133,13 @@ def _origin(value: Any) -> scope.Tenants:
     empty for any other value."""
     if isinstance(value, (Query, RawQuery)):
         return getattr(value, "_torpor_tenants", {})
-    if isinstance(value, Model) and (alias := vars(value._state).get("db")):
-        return {alias: getattr(value._state, "_torpor_tenants", {}).get(alias)}
-    return {}
+    return scope.origin_of(value)
 
 
 def _check_instances(*values: Any) -> None:
     for value in values:
         for alias, origin in _origin(value).items():
-            _require_same_tenant("object", origin, scope.current_tenant(alias))
+            scope.require_same_tenant("object", origin, scope.current_tenant(alias))
 
 
 def _check_arguments(owner: type, *names: str) -> None:
@@ -208,7 +198,7 @@ def _inherit_from_argument(method: Any, query: Any, value: Any, *args: Any) -> A
     """Wrap a method of ``Query``, so that the query becomes bound to the tenant of ``value``, which
     is a model instance in a filter or another query. Raises an error if their tenants differ."""
     for alias, origin in _origin(value).items():
-        _require_same_tenant("filter", origin, _origin(query).get(alias, origin))
+        scope.require_same_tenant("filter", origin, _origin(query).get(alias, origin))
     query._torpor_tenants = _origin(query) | _origin(value)
     return method(query, value, *args)
 
@@ -221,7 +211,7 @@ def _clone_raw_query(clone: Any, query: Any, using: str) -> Any:
 
 def _check_query(query: Any, alias: str) -> None:
     if alias in (origin := _origin(query)):
-        _require_same_tenant("QuerySet", origin[alias], scope.current_tenant(alias))
+        scope.require_same_tenant("QuerySet", origin[alias], scope.current_tenant(alias))
 
 
 def _checked_alias(alias_of: Any, queryset: Any) -> str:
@@ -251,7 +241,7 @@ def _checked_rows(rows_of: Any, source: Any, *args: Any, **options: Any) -> Iter
     origin = scope.current_tenant(source.using)
 
     def checked(row: Any) -> Any:
-        _require_same_tenant("iterator", origin, scope.current_tenant(source.using))
+        scope.require_same_tenant("iterator", origin, scope.current_tenant(source.using))
         return row
 
     return map(checked, rows_of(source, *args, **options))

@@ -9,6 +9,7 @@ those in the fields of other packages. ``folders`` says which file a name means.
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
@@ -22,20 +23,22 @@ from django.db import DEFAULT_DB_ALIAS
 from django.db.models.fields.files import FieldFile
 
 from torpor.django import scope
-from torpor.django.folders import TenantFolder
+from torpor.django.folders import Reach, TenantFolder
 from torpor.django.patching import wrap
 
 _is_resolved: Final = ContextVar("torpor.django.files.is_resolved", default=False)
 """True within a storage's method. The calls that it makes already have the storage's own names."""
-_is_for_row: Final = ContextVar("torpor.django.files.is_for_row", default=False)
-"""True within a method of a ``FileField``'s value."""
+_reach: Final = ContextVar("torpor.django.files.reach", default=Reach.INHERITED)
+"""This is wider than its default within a method of a ``FileField``'s value."""
 
 
 def install() -> None:
     wrap(Storage, "__getattribute__", _storage_attribute)
-    wrap(FieldFile, "save", _for_row)
+    wrap(FieldFile, "save", _save_for_row)
+    wrap(FieldFile, "delete", _delete_for_row)
     wrap(FieldFile, "open", _open_for_row)
-    for name in ("file", "path", "url", "size"):
+    FieldFile.path = property(partial(_change_for_row, FieldFile.path.fget))
+    for name in ("file", "url", "size"):
         original = getattr(FieldFile, name)
         setattr(FieldFile, name, original.getter(partial(_for_row, original.fget)))
     wrap(StorageHandler, "__getitem__", _get_storage)
@@ -58,28 +61,28 @@ def _call(operation: Any, storage: Any, method: Any, /, *args: Any, **options: A
     if _is_resolved.get():
         return method(*args, **options)
     if _is_static(storage) or (folder := _current_folder(storage)) is None:
-        return _with(_is_resolved, method, *args, **options)
+        return _resolved(method, *args, **options)
     if not args:
         args = (options.pop("path") if "path" in options else options.pop("name"),)
     if operation is _save_overridden:
         return operation(folder, method, *args, **options)
-    return _with(_is_resolved, operation, folder, method, *args, **options)
+    return _resolved(operation, folder, method, *args, **options)
 
 
 def _current_folder(storage: Any) -> TenantFolder | None:
     """Return the folder of the default alias's tenant, or else of the first alias that has one."""
     for alias in (DEFAULT_DB_ALIAS, *sorted(scope.current_tenants())):
         if name := scope.current_tenant(alias):
-            return TenantFolder(storage, alias, scope.identity_of(alias, name), _is_for_row.get())
+            return TenantFolder(storage, alias, scope.identity_of(alias, name), _reach.get())
     return None
 
 
-def _with(flag: ContextVar[bool], function: Any, /, *args: Any, **options: Any) -> Any:
-    token = flag.set(True)
+def _resolved(function: Any, /, *args: Any, **options: Any) -> Any:
+    token = _is_resolved.set(True)
     try:
         return function(*args, **options)
     finally:
-        flag.reset(token)
+        _is_resolved.reset(token)
 
 
 def _read(folder: TenantFolder, method: Any, name: Any, *args: Any, **options: Any) -> Any:
@@ -107,10 +110,21 @@ def _listdir(folder: TenantFolder, _: Any, name: Any) -> Any:
 
 def _open(folder: TenantFolder, method: Any, name: Any, mode: str = "rb", **options: Any) -> Any:
     if not _writes(mode):
-        return method(folder.name_to_read(name), mode, **options)
+        source = folder.name_to_read(name)
+        file = method(source, mode, **options)
+        if source != folder.own_name(name) and hasattr(file, "open"):
+            file.open = partial(_reopen_inherited, file.open)
+        return file
     if isinstance(folder.storage, FileSystemStorage):
         name = folder.name_to_change(name)
     return method(folder.name_to_write(name), mode, **options)
+
+
+def _reopen_inherited(reopen: Any, mode: str | None = None, *args: Any, **options: Any) -> Any:
+    """Wrap the ``open`` of an inherited file, which does not go through the storage."""
+    if mode and _writes(mode):
+        raise io.UnsupportedOperation("this file is inherited: to write it, use storage.open()")
+    return reopen(mode, *args, **options)
 
 
 def _path(folder: TenantFolder, method: Any, name: Any) -> Any:
@@ -140,14 +154,50 @@ _OPERATIONS: Final[dict[str, Callable[..., Any]]] = {
 }
 
 
-def _for_row(method: Any, /, *args: Any, **options: Any) -> Any:
-    return _with(_is_for_row, method, *args, **options)
+def _for_row(method: Any, file: Any, /, *args: Any) -> Any:
+    """Wrap a method of a ``FileField``'s value. Its name is never resolved yet, even if a storage
+    reads the value as the content of another file."""
+    origin = scope.origin_of(file.instance)
+    is_shared = bool(origin) and not any(origin.values())
+    reach = _reach.set(Reach.ALL if is_shared else Reach.OUTSIDE_FOLDERS)
+    is_resolved = _is_resolved.set(False)
+    try:
+        return method(file, *args)
+    finally:
+        _is_resolved.reset(is_resolved)
+        _reach.reset(reach)
+
+
+def _require_own_tenant(file: Any) -> None:
+    """Raise ProgrammingError if a tenant's row is used outside that tenant. There, the name in a
+    fork's row would mean the source's file itself."""
+    for alias, origin in scope.origin_of(file.instance).items():
+        if origin:
+            scope.require_same_tenant("file", origin, scope.current_tenant(alias))
+
+
+def _change_for_row(method: Any, file: Any, /, *args: Any) -> Any:
+    _require_own_tenant(file)
+    return _for_row(method, file, *args)
+
+
+def _save_for_row(save_file: Any, file: Any, name: Any, content: Any, save: bool = True) -> None:
+    _change_for_row(save_file, file, name, content, False)
+    if save:  # The model's signals must not have the row's reach.
+        file.instance.save()
+
+
+def _delete_for_row(delete: Any, file: Any, save: bool = True) -> None:
+    _require_own_tenant(file)
+    delete(file, save)
 
 
 def _open_for_row(open_file: Any, file: Any, mode: str = "rb") -> Any:
-    # Django reopens a closed file by its path, which may be that of the source's file.
-    if _writes(mode) and file._committed and file.closed:
-        file.file = None
+    if _writes(mode):
+        _require_own_tenant(file)
+        # Django reopens a closed file by its path, which may be that of the source's file.
+        if file._committed and file.closed:
+            file.file = None
     return _for_row(open_file, file, mode)
 
 
@@ -164,7 +214,7 @@ def _is_static(storage: Any) -> bool:
 def _get_storage(get: Any, handler: Any, alias: str) -> Any:
     """Wrap ``storages[alias]``. The first request of any tenant may create the storage of static
     files, which then reads its manifest."""
-    return _with(_is_resolved, get, handler, alias)
+    return _resolved(get, handler, alias)
 
 
 def _init_finder(init: Any, finder: Any, *args: Any, **options: Any) -> None:

@@ -14,16 +14,28 @@ from __future__ import annotations
 import os
 import posixpath
 import secrets
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
 from attrs import frozen
 from django.core.exceptions import SuspiciousFileOperation
 from django.core.files.storage import FileSystemStorage
-from django.db import connections
+from django.db import connections, transaction
 
-from torpor.django import identity
+from torpor.django import identity, scope
 from torpor.django.identity import FOLDERS, ROOT, Identity
+
+
+class Reach(Enum):
+    """Which files a name may mean, besides those in the tenant's own folder."""
+
+    INHERITED = auto()
+    """Those of its sources."""
+    OUTSIDE_FOLDERS = auto()
+    """Also those in no tenant's folder. A tenant's row may name one, such as a default."""
+    ALL = auto()
+    """Also those of other tenants, since any may have uploaded the file of a row that all share."""
 
 
 @frozen
@@ -34,9 +46,7 @@ class TenantFolder:
     storage: Any
     alias: str
     owner: Identity
-    is_for_row: bool
-    """Whether the name is the value of a ``FileField``. A row may name a file in any place, such as
-    the field's default, or the upload of a model that all tenants share."""
+    reach: Reach
 
     def own_name(self, name: Any) -> str:
         name = self._normalized(name)
@@ -49,17 +59,19 @@ class TenantFolder:
         return next(filter(self.storage.exists, places), places[0])
 
     def name_to_write(self, name: Any) -> str:
-        # A fork's view has to name its folder. Otherwise a fork of it would not inherit that, and
-        # an undrop would give it another.
-        if self.owner.is_new_fork:
-            identity.store_in_block(connections[self.alias], self.owner)
+        # The tenant's view has to name its folder. Otherwise a fork of it would not inherit that,
+        # and an undrop would give it another.
+        if self.owner.needs_view:
+            with transaction.atomic(self.alias):
+                identity.store_in_block(connections[self.alias], self.owner)
+                transaction.on_commit(scope.forget_identities, self.alias)
         return self.own_name(name)
 
     def name_to_change(self, name: Any) -> str:
         """Prepare a file that the caller opens or removes with the calls of the operating system.
         An inherited file is copied first."""
         source = self.name_to_read(name)
-        own = self.own_name(name)
+        own = self.name_to_write(name)
         path = Path(self.storage.path(own))
         path.parent.mkdir(
             self.storage.directory_permissions_mode or 0o777, parents=True, exist_ok=True
@@ -93,10 +105,10 @@ class TenantFolder:
         folders = [self.owner.folder, *(each for each in self.owner.sources if each != ROOT)]
         places = [f"{folder}/{name}" for folder in folders]
         if _is_within(name.lower(), FOLDERS):  # Some file systems ignore the case.
-            is_inherited = any(_is_within(name, folder) for folder in folders)
+            is_reached = any(_is_within(name, folder) for folder in folders)
         else:
-            is_inherited = ROOT in self.owner.sources
-        if is_inherited or self.is_for_row:
+            is_reached = ROOT in self.owner.sources or self.reach is Reach.OUTSIDE_FOLDERS
+        if is_reached or self.reach is Reach.ALL:
             places.append(name)
         return places
 

@@ -20,7 +20,6 @@ from hashlib import sha256
 from typing import Any, Final
 
 from attrs import frozen
-from django.db import transaction
 
 from torpor import dbapi
 
@@ -38,8 +37,8 @@ class Identity:
     sources: tuple[str, ...] = ()
     """The folders of the databases of which this one is a fork, the nearest first. The last is
     ``ROOT`` if the tenant, or its source, is older than the folders."""
-    is_new_fork: bool = False
-    """Whether the database's view is still that of its source."""
+    needs_view: bool = False
+    """Whether the database has no view yet, or still has that of its source."""
 
     @property
     def folder(self) -> str:
@@ -56,11 +55,11 @@ def read(connection: Any, tenant: str) -> Identity:
     if stored and stored.database == database:
         return stored
     if not stored and not _template_has_view(connection):
-        return Identity(database, "", (ROOT,))
+        # The template must not get its view before all tenants have theirs.
+        return Identity(database, "", (ROOT,), needs_view=tenant != template_of(connection))
     database_id = connection.torpor.database(database).info().id
-    if not stored:
-        return Identity(database, database_id)
-    return Identity(database, database_id, _inherited(connection, stored), is_new_fork=True)
+    sources = _inherited(connection, stored) if stored else ()
+    return Identity(database, database_id, sources, needs_view=True)
 
 
 def _inherited(connection: Any, source: Identity) -> tuple[str, ...]:
@@ -114,8 +113,8 @@ def _store(connection: Any, own: Identity) -> None:
 
 def store_new(connection: Any, tenant: str, database_id: str) -> None:
     """Write the view of a tenant that has just been forked from the template."""
-    template = _stored(connection, tenant)
-    sources = _inherited(connection, template) if template else ()
+    without_view = Identity(connection.database_of(template_of(connection)), "")
+    sources = _inherited(connection, _stored(connection, tenant) or without_view)
     _store(connection, Identity(connection.database_of(tenant), database_id, sources))
 
 
@@ -129,6 +128,6 @@ def store_if_missing(connection: Any, tenant: str) -> None:
 def store_in_block(connection: Any, own: Identity) -> None:
     """Write the current tenant's view through Django's own connection. Another one would wait for
     the write lock of the caller's ``atomic`` block."""
-    with transaction.atomic(connection.alias), connection.cursor() as cursor:
+    with connection.cursor() as cursor:
         for statement in _statements(own):
             cursor.execute(statement)

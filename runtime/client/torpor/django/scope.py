@@ -23,6 +23,7 @@ from attrs import Factory, frozen
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, ProgrammingError, connections
+from django.db.models import Model
 from django.db.transaction import TransactionManagementError
 
 from torpor import dbapi
@@ -114,6 +115,22 @@ def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
 
 def current_tenants() -> Tenants:
     return _scope.get().tenants
+
+
+def origin_of(instance: Any) -> Tenants:
+    """Return the alias from which a model instance was loaded or to which it was saved, with the
+    tenant that it had then. The result is empty for any other value."""
+    if isinstance(instance, Model) and (alias := vars(instance._state).get("db")):
+        return {alias: getattr(instance._state, "_torpor_tenants", {}).get(alias)}
+    return {}
+
+
+def require_same_tenant(what: str, origin: str | None, current: str | None) -> None:
+    if origin != current:
+        raise ProgrammingError(
+            f"this {what} belongs to tenant({origin!r}), but is used with tenant({current!r}): "
+            "use it inside its own tenant, or query again in this one"
+        )
 
 
 def key_prefix() -> str:
