@@ -21,9 +21,10 @@ from django.core import checks
 from django.core.management import CommandError, call_command
 from django.db import OperationalError, transaction
 from django.test import override_settings
+from django.utils.module_loading import import_string
 from notes.models import Note
 
-from torpor.django import create_tenant, drop_tenant, tenant
+from torpor.django import create_tenant, drop_tenant, jobs, tenant
 
 NAMES = ["t-a", "t-b", None]
 
@@ -90,6 +91,33 @@ def test_job_that_is_awaited_runs_in_its_tenant():
     with tenant("t-b"):
         asyncio.run(job.task.acall(*job.args, **job.kwargs))
     assert [notes(name) for name in NAMES] == [{"awaited"}, set(), set()]
+
+
+@pytest.mark.parametrize("enters_again", [False, True])
+def test_running_job_does_not_reach_a_later_tenant_of_its_name(enters_again):
+    with tenant("t-reused"):
+        job = queues.outlive_tenant.enqueue("t-reused", enters_again)
+    with pytest.raises(OperationalError):
+        job.task.call(*job.args, **job.kwargs)
+    assert notes("t-reused") == set()
+
+
+def test_job_that_replaces_its_own_tenant_goes_on_in_the_new_one():
+    create_tenant("t-demo")
+    with tenant("t-demo"):
+        job = queues.replace_tenant.enqueue("t-demo")
+    job.task.call(*job.args, **job.kwargs)
+    assert notes("t-demo") == {"fresh"}
+
+
+def test_immediate_job_takes_part_in_its_callers_transaction():
+    backend = type(queues.note).__module__.replace("base", "backends.immediate.ImmediateBackend")
+    with tenant("t-a"), transaction.atomic():
+        Note.objects.create(text="before")
+        import_string(backend)("default", {}).enqueue(
+            queues.note, ["immediate"], {jobs.ORIGIN: jobs.current_origin()}
+        )
+    assert notes("t-a") == {"before", "immediate"}
 
 
 def enqueue_with_celery(name):

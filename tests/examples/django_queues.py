@@ -4,15 +4,20 @@
 
 import os
 import signal
+import subprocess
+import sys
+from contextlib import nullcontext
 
 import django
+import pytest
 from celery import Celery, Task
 
 django.setup()
 
+from django.db import OperationalError
 from notes.models import Note
 
-from torpor.django import tenant
+from torpor.django import create_tenant, drop_tenant, tenant
 
 if django.VERSION >= (6, 0):
     from django.tasks import task
@@ -34,6 +39,25 @@ def note_later(context, text):
 @task
 async def note_async(text):
     await Note.objects.acreate(text=text)
+
+
+@task
+def outlive_tenant(name, enters_again):
+    Note.objects.count()
+    # The job waits while another process gives its tenant's name to a new one.
+    script = f"from torpor.django import *; drop_tenant({name!r}); create_tenant({name!r})"
+    subprocess.run([sys.executable, "manage.py", "shell", "-c", script], check=True)
+    with tenant(name) if enters_again else nullcontext():
+        with pytest.raises(OperationalError):
+            Note.objects.count()
+        Note.objects.create(text="late")
+
+
+@task
+def replace_tenant(name):
+    drop_tenant(name)
+    create_tenant(name)
+    Note.objects.create(text="fresh")
 
 
 app = Celery(broker="filesystem://", backend="file://results")

@@ -109,6 +109,8 @@ def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> b
         head += f"x-torpor-cache: {orjson.dumps(call.cache).decode()}\r\n"
     if call.never_creates:
         head += "x-torpor-create: never\r\n"
+    if call.database_id is not None:
+        head += f"x-torpor-database-id: {call.database_id}\r\n"
     return f"{head}\r\n".encode()
 
 

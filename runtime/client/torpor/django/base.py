@@ -157,6 +157,7 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     """Whether an error such as "no such column" triggers a check for migrations that the tenant
     lacks, so that its message can name them."""
     _tenant: str | None = None
+    _database_id: str | None = None
     _torpor: Client | None = None
 
     @property
@@ -216,6 +217,9 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         location, mark, options = str(self.settings_dict["NAME"]).partition("?")
         return f"{location.rpartition('/')[0]}/{database}{mark}{options}"
 
+    def _database_id_of(self, tenant: str | None) -> str | None:
+        return scope.database_ids().get((self.alias, tenant)) if tenant else None
+
     def read_tenant(self, tenant: str, sql: str) -> Any:
         """Return the first row of a read of a tenant's database. That has a connection of its own,
         so it is no part of a transaction or of a query log. Raises :class:`torpor.dbapi.Error`."""
@@ -224,6 +228,7 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             self._dsn_of(self.database_of(tenant)),
             key=self.settings_dict["PASSWORD"],
             create=False,
+            database_id=self._database_id_of(tenant),
             client_factory=lambda *_, **__: self.torpor,
             **{name: options[name] for name in ("cache", "consistency") if name in options},
         )
@@ -233,7 +238,11 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
         self._tenant = scope.current_tenant(self.alias)
         self.connected_to = self.current_database()
-        conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
+        self._database_id = self._database_id_of(self._tenant)
+        conn_params = conn_params | {
+            "client_factory": lambda *_, **__: self.torpor,
+            "database_id": self._database_id,
+        }
         # A delayed job or a migration must not recreate a dropped tenant, because the new database
         # would take the name that `torpor undrop` needs. The template database is exempt, because
         # its first migration creates it.
@@ -255,11 +264,14 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
 
         The check cannot be left to ``tenant()``: asynchronous code enters that in one thread, and
         its queries use the connection of another."""
-        if self.connection is not None and self._tenant != scope.current_tenant(self.alias):
+        if self.connection is not None:
+            tenant = scope.current_tenant(self.alias)
             if self.in_atomic_block or not self.autocommit or self.connection.in_transaction:
-                raise scope.spanning_transaction_error()
-            # The old connection is not closed, because an iterator may still be reading from it.
-            self.connection = None
+                if tenant != self._tenant:
+                    raise scope.spanning_transaction_error()
+            elif tenant != self._tenant or self._database_id_of(tenant) != self._database_id:
+                # The old connection is not closed, because an iterator may still read from it.
+                self.connection = None
         super().ensure_connection()
 
     def close(self) -> None:

@@ -16,7 +16,7 @@ from importlib.util import find_spec
 from typing import Any, Final
 
 from asgiref.sync import sync_to_async
-from django.db import OperationalError
+from django.db import OperationalError, connections
 
 from torpor import dbapi
 from torpor.django import scope
@@ -35,12 +35,17 @@ def current_origin() -> Origin:
     origin = {}
     for alias in scope.current_tenants():
         if name := scope.current_tenant(alias):
-            try:
+            with _reading(name):
                 origin[alias] = {"name": name, "id": scope.identity_of(alias, name).id}
-            except (dbapi.Error, TorporError) as error:
-                message = f"the job's tenant {name} is not available: {error}"
-                raise OperationalError(message) from error
     return origin
+
+
+@contextmanager
+def _reading(name: str) -> Generator[None]:
+    try:
+        yield
+    except (dbapi.Error, TorporError) as error:
+        raise OperationalError(f"the job's tenant {name} is not available: {error}") from error
 
 
 @contextmanager
@@ -54,12 +59,19 @@ def entered(origin: Origin) -> Generator[None]:
 
 
 def verify(origin: Origin) -> None:
-    """Raise django.db.OperationalError unless the current tenants are those of this origin."""
-    for alias, current in current_origin().items():
-        if current != origin[alias]:
-            raise OperationalError(
-                f"the job's tenant {current['name']} was dropped, and another now has its name"
-            )
+    """Raise django.db.OperationalError unless the current tenants are those of this origin. The
+    rest of the block reaches only their present databases, even if a name is reused meanwhile."""
+    for alias, tenant in origin.items():
+        name = tenant["name"]
+        connection = connections[alias]
+        with _reading(name):
+            # The origin's id is not always the database's, as after an undrop.
+            info = connection.torpor.database(connection.database_of(name)).info()
+            scope.database_ids().setdefault((alias, name), info.id)
+            if scope.identity_of(alias, name).id != tenant["id"]:
+                raise OperationalError(
+                    f"the job's tenant {name} was dropped, and another now has its name"
+                )
 
 
 def install() -> None:

@@ -50,6 +50,9 @@ class _Scope:
     caches: dict[str, dict[Any, Any]] = Factory(dict)
     identities: dict[str, identity.Identity | dbapi.Error] = Factory(dict)
     """The identities of the tenants that the block has read, by alias."""
+    database_ids: dict[tuple[str, str], str] = Factory(dict)
+    """The only database that a tenant's name may reach, by alias and name. Inner blocks share this,
+    because a job may enter its own tenant again."""
 
 
 _OUTSIDE: Final = _Scope({})
@@ -90,7 +93,9 @@ def tenant(name: str | None, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None
     ):
         raise spanning_transaction_error()
     _separate_caches()
-    token = _scope.set(_Scope(_scope.get().tenants | {using: name}, _running_import()))
+    outer = _scope.get()
+    ids = outer.database_ids or {}  # The one outside all blocks has to stay empty.
+    token = _scope.set(_Scope(outer.tenants | {using: name}, _running_import(), database_ids=ids))
     try:
         yield
     finally:
@@ -173,6 +178,11 @@ def remember_identity(own: identity.Identity | dbapi.Error) -> None:
 
 def forget_identities() -> None:
     _scope.get().identities.clear()
+
+
+def database_ids() -> dict[tuple[str, str], str]:
+    """Return the current block's :attr:`_Scope.database_ids`, which the caller may change."""
+    return _scope.get().database_ids
 
 
 def spanning_transaction_error() -> TransactionManagementError:

@@ -21,7 +21,7 @@ from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
 from torpor.django import identity
 from torpor.django.identity import is_missing, template_of
-from torpor.django.scope import NO_PATTERN, forget_identities
+from torpor.django.scope import NO_PATTERN, database_ids, forget_identities
 from torpor.errors import NoSuchDatabase
 
 
@@ -46,6 +46,7 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
             f"the database {template} does not exist: run `manage.py migrate_tenants` first"
         ) from None
     forget_identities()
+    database_ids().pop((using, name), None)  # A job may replace its own tenant.
     identity.store_new(connection, name, fork.id)
 
 
