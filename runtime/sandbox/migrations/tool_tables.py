@@ -263,6 +263,18 @@ class ToolTable:
             return False
         return int(pending.keys["goose"]["version"]) < int(applied.keys["goose"]["version"])
 
+    def may_imply(self, applied: Migration, pending: Migration) -> bool:
+        """Return whether ``applied`` may have an unknown ``depends_on`` that names ``pending``, an
+        earlier revision of Alembic. The table would then not list that one, although it has run.
+
+        The key ``independent`` has the revisions on which ``applied`` is known not to depend. It is
+        ``all`` for a project, has the other heads for Alembic's own SQL, and is missing before
+        Torpor 0.10."""
+        if self._format.tool != "alembic":
+            return False
+        independent = applied.keys["alembic"].get("independent", "[]")
+        return independent != "all" and pending.name not in json.loads(independent)
+
     def has(self, migration: Migration) -> bool | str:
         """Whether the tool has applied a migration, or a text that says why that is unknown."""
         value = self._value(self._format.applied, migration.keys[self._format.tool])
