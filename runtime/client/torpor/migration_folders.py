@@ -14,6 +14,8 @@ from tempfile import TemporaryDirectory
 from torpor import texts
 
 type Folder = str | os.PathLike[str]
+type Recording = dict[str, tuple[str, Sequence[str]]]
+"""The heading and the statements of each revision of an Alembic project, by its name."""
 
 
 def migration_files(folder: Folder, recorded: Sequence[object] = ()) -> dict[str, str]:
@@ -70,13 +72,30 @@ def _alembic_sql(ini: Path, recorded: Sequence[object]) -> str:
             f"{ini} is an Alembic project, and {sys.executable} has no Alembic: install "
             "torpor-client in the project's own environment, and run it from there"
         )
+    first = _run_alembic(ini, recorded, None)
+    return recording_sql(_run_alembic(ini, recorded, first))
+
+
+def _run_alembic(ini: Path, recorded: Sequence[object], first: Recording | None) -> Recording:
     with TemporaryDirectory() as directory:
-        file = Path(directory, "alembic.sql")
+        file = Path(directory, "recording.json")
         command = [sys.executable, "-P", "-m", "torpor.alembic_project", ini, file]
-        given = json.dumps(recorded).encode()
         done = subprocess.run(
-            command, input=given, cwd=ini.parent, capture_output=True, check=False
+            command,
+            input=json.dumps([recorded, first]).encode(),
+            cwd=ini.parent,
+            env=os.environ | {"PYTHONHASHSEED": "0"},  # The order of a set is no random value.
+            capture_output=True,
+            check=False,
         )
         if done.returncode:
             raise ValueError(f"{ini}:\n{done.stderr.decode(errors='replace').strip()}")
-        return file.read_bytes().decode()
+        return json.loads(file.read_bytes())
+
+
+def recording_sql(recording: Recording) -> str:
+    parts: list[str] = []
+    for heading, statements in recording.values():
+        # The semicolon has its own line, because a statement may end with a comment.
+        parts += [heading, *(f"{sql}\n;" for sql in statements)]
+    return "\n".join(parts)

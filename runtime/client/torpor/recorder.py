@@ -55,7 +55,6 @@ _NEAR_S: Final = 24 * 3600
 def without_times(text: str) -> str:
     """Mask the times in SQL or in a value's text: ISO 8601, and Unix times within a day of now, in
     any unit from seconds to nanoseconds."""
-
     now = time.time()  # noqa: TID251 (the migration has read this clock)
 
     def masked(number: re.Match[str]) -> str:
@@ -81,6 +80,8 @@ class Recorder(sqlite3.Connection):
         self.dependency = ""
         """The program's first dependency, in words that can follow its name. This is no exception,
         because the program could catch that."""
+        self.has_inspected = False
+        """Whether the program has made a query, so that its statements may depend on the schema."""
         self._pure_functions = {name for (name,) in sqlite3.Cursor(self).execute(_PURE_FUNCTIONS)}
         for name in _VECTOR_FUNCTIONS:
             self.create_function(name, -1, lambda *_: b"", deterministic=True)
@@ -126,7 +127,8 @@ class Recorder(sqlite3.Connection):
             self.sources.append(f"PRAGMA {name}")
         if action == sqlite3.SQLITE_FUNCTION and second not in self._pure_functions:
             self.sources.append(f"{second}()")
-        if action == sqlite3.SQLITE_ATTACH and first != "":  # VACUUM attaches "".
+        # VACUUM attaches a temporary database, whose name is empty.
+        if action == sqlite3.SQLITE_ATTACH and first != "" and self._is_watching:
             self.depend("attaches another database")
             return sqlite3.SQLITE_DENY
         return sqlite3.SQLITE_OK
@@ -138,7 +140,7 @@ class Recorder(sqlite3.Connection):
 
     def cursor(self, factory: Any = None) -> Any:
         """Return a cursor of the class ``factory`` if that records, and else a :class:`Cursor`."""
-        records = isinstance(factory, type) and issubclass(factory, Cursor)
+        records = Cursor in getattr(factory, "__mro__", ())
         return super().cursor(factory if records else Cursor)
 
     def execute(self, sql: str, parameters: Any = (), /) -> Any:
@@ -197,8 +199,10 @@ class Cursor(sqlite3.Cursor):
             raise
         if self.description is None or next(sql_text.split(sql)).kind is sql_text.Kind.DML:
             recorder.record(sql)
-        if self.description is not None and recorder.sources:
-            recorder.depend(f"reads {recorder.sources[0]} in Python")
+        if self.description is not None:
+            recorder.has_inspected = True
+            if recorder.sources:
+                recorder.depend(f"reads {recorder.sources[0]} in Python")
         return self
 
     def executemany(self, sql: str, rows: Iterable[Any], /) -> Self:

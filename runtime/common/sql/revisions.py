@@ -10,6 +10,8 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
 
+from msgspec.structs import replace
+
 from runtime.common.sql import lexer
 from runtime.common.sql.plans import Migration
 
@@ -54,3 +56,14 @@ def has_same_sql(new: Migration, stored: Migration) -> bool:
     if new.checksum == stored.checksum:
         return True
     return checksum(new.statements) == checksum(stored.statements)
+
+
+def as_recorded(new: Migration, stored: Migration) -> Migration:
+    """Return a revision with the statements of its earlier push. Only that push has run it, and so
+    knows whether it inspects the schema."""
+    keys = dict(new.keys["alembic"])
+    if inspects := stored.keys.get("alembic", {}).get("inspects"):
+        keys["inspects"] = inspects
+    return replace(
+        new, checksum=stored.checksum, statements=stored.statements, keys={"alembic": keys}
+    )

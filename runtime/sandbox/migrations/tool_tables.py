@@ -263,17 +263,32 @@ class ToolTable:
             return False
         return int(pending.keys["goose"]["version"]) < int(applied.keys["goose"]["version"])
 
-    def may_imply(self, applied: Migration, pending: Migration) -> bool:
-        """Return whether ``applied`` may have an unknown ``depends_on`` that names ``pending``, an
-        earlier revision of Alembic. The table would then not list that one, although it has run.
+    def order_error(self, applied: Migration, pending: Migration) -> str:
+        """Return why ``pending`` must not run after Alembic has ``applied`` a revision that follows
+        it in the plan, or an empty string.
 
         The key ``independent`` has the revisions on which ``applied`` is known not to depend. It is
         ``all`` for a project, has the other heads for Alembic's own SQL, and is missing before
         Torpor 0.10."""
         if self._format.tool != "alembic":
-            return False
+            return ""
+        advice = "run `alembic upgrade heads` on this database"
         independent = applied.keys["alembic"].get("independent", "[]")
-        return independent != "all" and pending.name not in json.loads(independent)
+        # Alembic's table does not list a dependency, although it has run.
+        if independent != "all" and pending.name not in json.loads(independent):
+            return (
+                f"Alembic has applied {applied.name}, and the pushed SQL does not show whether "
+                f"that depends on {pending.name}: push the project itself with torpor-client 0.10 "
+                f"or later, or {advice}"
+            )
+        # A recorded rebuild would drop the columns that the other branch has added.
+        keys = pending.keys["alembic"]
+        if "source" in keys and keys.get("inspects") != "nothing":
+            return (
+                f"Alembic has applied {applied.name} before {pending.name}, whose statements were "
+                f"recorded for the schema without it: {advice}"
+            )
+        return ""
 
     def has(self, migration: Migration) -> bool | str:
         """Whether the tool has applied a migration, or a text that says why that is unknown."""

@@ -6,6 +6,7 @@ import io
 import shutil
 import sqlite3
 import textwrap
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,6 +21,7 @@ from runtime.common.sql.sets import MigrationSet
 from runtime.node.migrations.commands import Migrations
 from tests.node.migrations.sandbox import released, script
 from torpor.alembic_project import convert
+from torpor.migration_folders import recording_sql
 
 ENV = """
 import sqlalchemy as sa
@@ -48,6 +50,7 @@ class T(Base):
     __tablename__ = "t"
     id = sa.Column(sa.Integer, primary_key=True)
     a = sa.Column(sa.Integer)
+    e = sa.Column(sa.Text)
 """
 TABLE = """
 op.create_table("t", sa.Column("id", sa.Integer, primary_key=True),
@@ -91,7 +94,11 @@ class Project:
         )
         node = Migrations(None, store, None, None, None, 60)
         recorded = msgspec.to_builtins(trio.run(node.recorded, OfSet(app="shop", match="t-*")))
-        return released({"alembic.sql": convert(self.ini, recorded["migrations"])}, *before)
+        return released({"alembic.sql": self.sql(recorded["migrations"])}, *before)
+
+    def sql(self, recorded: Sequence[object] = ()) -> str:
+        """What a push sends. Both runs share this process, which is quicker."""
+        return recording_sql(convert(self.ini, recorded, convert(self.ini, recorded)))
 
 
 def tenant_from(plain: Path) -> Path:

@@ -41,7 +41,7 @@ def run(file: Path, statements: Sequence[Statement]) -> Outcome:
 
 
 @contextmanager
-def _in_plain_sqlite(file: Path, *, writes: bool = False) -> Generator[Any]:
+def in_plain_sqlite(file: Path, *, writes: bool = False) -> Generator[Any]:
     """A connection to a copy of the inner file. Its foreign keys are off, as in most tools."""
     Replica(file).close()
     inner = file.with_name(f"{file.name}.inner")
@@ -57,13 +57,13 @@ def _in_plain_sqlite(file: Path, *, writes: bool = False) -> Generator[Any]:
 
 def script(file: Path, *texts: str) -> None:
     """Change the database as another program would. The record of migrations stays as it is."""
-    with _in_plain_sqlite(file, writes=True) as db:
+    with in_plain_sqlite(file, writes=True) as db:
         for text in texts:
             db.execute(text).fetchall()
 
 
 def rows(file: Path, sql: str) -> list[Any]:
-    with _in_plain_sqlite(file) as db:
+    with in_plain_sqlite(file) as db:
         return db.execute(sql).fetchall()
 
 

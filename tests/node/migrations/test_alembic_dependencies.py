@@ -3,15 +3,19 @@ it for missing."""
 
 from __future__ import annotations
 
+import json
 import re
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from runtime.common.sql.sets import MigrationSet
+from tests.common.pages.replica import Replica
 from tests.node.migrations.alembic_projects import Project, tenant_from
 from tests.node.migrations.sandbox import ran, rejected, released, rows
-from torpor.alembic_project import convert
+
+pytestmark = pytest.mark.slow
 
 PRICE_AND_VERSIONS = "SELECT a, version_num FROM t, versions ORDER BY 2"
 
@@ -32,7 +36,7 @@ def tenant_at(project: Project, revision: str) -> Path:
 
 
 def pushed_by_0_9(project: Project) -> MigrationSet:
-    text = re.sub(r"\n-- Depends on.*", "", convert(project.ini, []))
+    text = re.sub(r"\n-- (Depends on|Inspects).*", "", project.sql())
     return released({"alembic.sql": text.replace("price, cents -> tax", "price -> tax")})
 
 
@@ -73,3 +77,32 @@ def test_next_revision_removes_the_row_that_0_9_has_left(project, tmp_path) -> N
     project.write("next", "tax", "pass")
     assert ran(file, project.push(old).plan) == 1
     assert rows(file, PRICE_AND_VERSIONS) == [(500, "next")]
+
+
+@pytest.mark.parametrize("rebuilds", [False, True])
+def test_only_a_revision_that_inspects_nothing_follows_a_later_branch(tmp_path, rebuilds) -> None:
+    project = Project(tmp_path)
+    rebuild = "with op.batch_alter_table('t') as batch: batch.drop_column('h')"
+    project.write("b", "a", rebuild if rebuilds else "op.execute('UPDATE t SET a = 1')")
+    first = project.push()
+    project.write("c", "a", "op.add_column('t', sa.Column('from_c', sa.Text))")
+    plan = project.push(first).plan
+    file = tenant_at(project, "c")
+    if rebuilds:
+        assert "Alembic has applied c before b" in rejected(file, plan)
+    else:
+        assert ran(file, plan) == 1
+
+
+@pytest.mark.parametrize(("revision", "price"), [("cents", 500), ("tax", 50_000)])
+def test_export_shows_whether_0_9_has_run_a_dependency_twice(project, revision, price) -> None:
+    """The changelog of 0.10 has this check."""
+    text = project.sql().replace("price, cents -> tax", "price -> tax").replace("on cents", "on")
+    ran(file := tenant_at(project, revision), released({"alembic.sql": text}).plan)
+    with closing(Replica(file)) as replica:
+        replica.export(export := file.with_name("export"))
+    data = export.read_bytes()
+    record = json.loads(data[-24 - int.from_bytes(data[-24:-20]) : -24])["migrations"]
+    order = " ".join(row[5] for row in sorted(record, key=lambda row: row[2]))
+    assert rows(file, "SELECT a FROM t") == [(price,)]
+    assert ("torpor tool" in order) == (price != 500)
