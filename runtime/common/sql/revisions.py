@@ -6,6 +6,7 @@ constraints and indexes in the order of their addresses in memory."""
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
@@ -58,12 +59,17 @@ def has_same_sql(new: Migration, stored: Migration) -> bool:
     return checksum(new.statements) == checksum(stored.statements)
 
 
-def as_recorded(new: Migration, stored: Migration) -> Migration:
-    """Return a revision with the statements of its earlier push. Only that push has run it, and so
-    knows whether it inspects the schema."""
+def as_recorded(new: Migration, stored: Migration, pushed: Sequence[str]) -> Migration:
+    """Return a revision with the statements of its earlier push, and with what only that push has
+    shown. ``pushed`` has the names of the set's migrations."""
     keys = dict(new.keys["alembic"])
-    if inspects := stored.keys.get("alembic", {}).get("inspects"):
-        keys["inspects"] = inspects
+    old_keys = stored.keys.get("alembic", {})
+    if "inspects" in old_keys:
+        keys["inspects"] = old_keys["inspects"]
+    # Alembic's own SQL no longer shows a dependency once that has got a child.
+    if "source" not in keys:
+        known = {*json.loads(old_keys.get("later", "[]"))}.intersection(pushed)
+        keys["later"] = json.dumps(sorted(known.union(json.loads(keys["later"]))))
     return replace(
         new, checksum=stored.checksum, statements=stored.statements, keys={"alembic": keys}
     )

@@ -60,6 +60,14 @@ def test_file_that_hides_a_dependency_fails_where_that_matters(project) -> None:
     assert rows(file, PRICE_AND_VERSIONS) == [(500, "tax"), (500, "vat")]
 
 
+def test_dependency_that_an_earlier_file_has_shown_stays_known(project) -> None:
+    first = released({"all.sql": project.offline_sql()})
+    ran(file := tenant_at(project, "a"), first.plan)
+    project.write("vat", "cents", "pass")
+    assert ran(file, released({"all.sql": project.offline_sql()}, first).plan) == 1
+    assert rows(file, PRICE_AND_VERSIONS) == [(500, "tax"), (500, "vat")]
+
+
 def test_set_of_0_9_runs_no_dependency_twice_and_the_next_push_corrects_it(project) -> None:
     old = pushed_by_0_9(project)
     file = tenant_at(project, "tax")
