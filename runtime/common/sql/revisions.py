@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -59,7 +59,7 @@ def has_same_sql(new: Migration, stored: Migration) -> bool:
     return checksum(new.statements) == checksum(stored.statements)
 
 
-def as_recorded(new: Migration, stored: Migration, pushed: Sequence[str]) -> Migration:
+def as_recorded(new: Migration, stored: Migration, pushed: Container[str]) -> Migration:
     """Return a revision with the statements of its earlier push, and with what only that push has
     shown. ``pushed`` has the names of the set's migrations."""
     keys = dict(new.keys["alembic"])
@@ -68,8 +68,8 @@ def as_recorded(new: Migration, stored: Migration, pushed: Sequence[str]) -> Mig
         keys["inspects"] = old_keys["inspects"]
     # Alembic's own SQL no longer shows a dependency once that has got a child.
     if "source" not in keys:
-        known = {*json.loads(old_keys.get("later", "[]"))}.intersection(pushed)
-        keys["later"] = json.dumps(sorted(known.union(json.loads(keys["later"]))))
+        known = [name for name in json.loads(old_keys.get("later", "[]")) if name in pushed]
+        keys["later"] = json.dumps(sorted({*known, *json.loads(keys["later"])}))
     return replace(
         new, checksum=stored.checksum, statements=stored.statements, keys={"alembic": keys}
     )

@@ -4,6 +4,7 @@ or gives a tenant the schema, rows and version table that Alembic gives a plain 
 from __future__ import annotations
 
 import random
+import re
 import sqlite3
 from collections import Counter
 from contextlib import closing
@@ -46,6 +47,9 @@ BY_ROWS = [
     "op.execute(f'UPDATE t SET d = {{op.get_bind().connection.total_changes}}')",
     "op.execute(f\"UPDATE t SET d = '{{uuid.uuid4()}}'\")",
 ]
+HIDDEN = "whether that depends on|no record of the first migration"
+"""The errors for a dependency that a file does not show, which may be the first revision."""
+OUT_OF_ORDER = "recorded for the schema without"
 
 
 def grow(project: Project, dice: random.Random, ancestors: dict[str, set[str]], steps) -> bool:
@@ -115,8 +119,7 @@ def outcomes(seed: int, root: Path) -> list[str]:
         tenants[plain] = tenant_from(plain)
         for plain, file in [*tenants.items()]:
             if error := migrate(file, pushed[0].plan).error:
-                cause = "whether that depends on" if is_file else "recorded for the schema without"
-                assert cause in error.detail, seed
+                assert re.search(HIDDEN if is_file else OUT_OF_ORDER, error.detail), seed
                 del tenants[plain]
                 results.append("rejected")
                 continue
