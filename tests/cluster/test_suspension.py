@@ -8,6 +8,7 @@ import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -18,6 +19,7 @@ from tests.gateway.gateway_world import NO_TLS
 from tests.launcher import WAIT_TIMEOUT, Node, blocking
 from tests.waits import until, until_leader
 from torpor import Admin, Blocked, Client, Conflict, Forbidden, MayHaveCommitted, Unavailable, dbapi
+from torpor.shared import SharedClient
 
 pytestmark = pytest.mark.real
 
@@ -33,9 +35,10 @@ def restrict(node: Node, **restrictions: bool) -> None:
         admin.set_database("users", **restrictions)
 
 
-def connect(node: Node) -> closing[dbapi.Connection]:
+def connect(node: Node, *, ignore_blocks: bool = False) -> closing[dbapi.Connection]:
     url = f"torpor://:{node.key}@{node.gateway.removeprefix('http://')}/{node.app}/users"
-    return closing(dbapi.connect(url))
+    factory = partial(SharedClient, ignore_blocks=ignore_blocks)
+    return closing(dbapi.connect(url, client_factory=factory))
 
 
 def command(node: Node, verb: str, *options: str) -> tuple[int | None, str]:
@@ -185,3 +188,34 @@ def test_transaction_that_a_block_has_ended_does_not_go_on_after_the_block(
         with pytest.raises(dbapi.OperationalError):
             writer.commit()
         assert database.query("SELECT count(*) FROM t").scalar() == 0
+
+
+@pytest.mark.parametrize("block", ["block_writes", "block_reads"])
+def test_only_an_admin_key_that_ignores_blocks_migrates_a_suspended_database(
+    three: list[Node], block: str
+) -> None:
+    first = three[0]
+    with client_of(first) as client, Admin([first.gateway], first.key) as admin:
+        database = client.database("users")
+        database.execute("CREATE TABLE t (n)", idempotency_key=True)
+        credentials = [admin.create_key().key, database.create_token(scope="write").text]
+        restrict(first, **{block: True})
+        assert command(first, "sleep")[0] == 0
+        for number, node in enumerate(three):
+            with connect(node, ignore_blocks=True) as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                connection.execute(f"ALTER TABLE t ADD COLUMN c{number}")
+                time.sleep(1.2 if node is first else 0)  # A block ends idle sessions by then.
+                connection.execute("INSERT INTO t (n) VALUES (?)", [number])
+                connection.commit()
+                assert len(connection.execute("SELECT * FROM t").fetchall()) == number + 1
+            with Client(node.app, [node.gateway], node.key, ignore_blocks=True) as exempt:
+                exempt.database("users").execute("UPDATE t SET c0 = 1")
+        with pytest.raises(Blocked):
+            database.execute("DELETE FROM t")
+        for credential in credentials:
+            with (
+                Client(first.app, [first.gateway], credential, ignore_blocks=True) as other,
+                pytest.raises(Blocked),
+            ):
+                other.database("users").execute("DELETE FROM t")

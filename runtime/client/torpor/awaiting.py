@@ -894,6 +894,8 @@ class AsyncClient:
         schema: The number of the migration that this program needs. A statement on a database that
             lacks it raises ``Unavailable`` (``schema-behind``). With ``"any"``, this client's
             statements never cause a database to be migrated.
+        ignore_blocks: Also run statements on a suspended database. This has an effect only with an
+            API key of the scope ``admin`` or ``operator``.
 
     Raises:
         ValueError: An address or the key is malformed.
@@ -910,10 +912,11 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         connections: int = 100,
         schema: int | Literal["any"] | None = None,
+        ignore_blocks: bool = False,
     ) -> None:
         self.app = app
         self._gateways = Gateways(peers)
-        self._headers = client_headers(app, key, schema)
+        self._headers = client_headers(app, key, schema, ignore_blocks=ignore_blocks)
         self._transport = AsyncTransport(tls or default_tls(peers), connections)
         self.timeout = timeout
         self._retry_timeout = retry_timeout

@@ -63,13 +63,13 @@ def trusting(ca: str | None) -> dict[str, ssl.SSLContext]:
 
 def identity_of(client: Client) -> Hashable:
     """Return a value that is equal for two clients only if they have the same gateways, application
-    and key, and require the same schema."""
+    and key, require the same schema, and treat blocks alike."""
     return client._gateways.peer_set, client._headers  # pyright: ignore[reportPrivateUsage]
 
 
 class SharedClient(Client):
     """A client that shares its sockets and its knowledge of the gateways with the process's other
-    clients of the same gateways. Only its application, key and timeout are its own."""
+    clients of the same gateways. Only its application, key and options are its own."""
 
     def __init__(
         self,
@@ -79,9 +79,12 @@ class SharedClient(Client):
         *,
         timeout: float,
         tls: ssl.SSLContext | None = None,
+        ignore_blocks: bool = False,
     ) -> None:
         cluster = cluster_of(peers, tls)
-        super().__init__(app, peers, key, timeout=timeout, tls=cluster.tls)
+        super().__init__(
+            app, peers, key, timeout=timeout, tls=cluster.tls, ignore_blocks=ignore_blocks
+        )
         self._gateways = cluster.gateways
         self._transport = cluster.transport
 

@@ -76,7 +76,11 @@ class ClientHeaders:
 
 
 def client_headers(
-    app: str | None, key: str, schema: int | Literal["any"] | None = None
+    app: str | None,
+    key: str,
+    schema: int | Literal["any"] | None = None,
+    *,
+    ignore_blocks: bool = False,
 ) -> ClientHeaders:
     """Return the headers of all requests of a client. Raises ValueError for a key in the wrong
     format."""
@@ -91,6 +95,8 @@ def client_headers(
         headers["x-torpor-application"] = quote(app, safe="", errors="replace")
     if schema is not None:
         headers["x-torpor-schema"] = quote(str(schema))
+    if ignore_blocks:
+        headers["x-torpor-blocks"] = "ignore"
     return ClientHeaders("".join(f"{name}: {value}\r\n" for name, value in headers.items()))
 
 

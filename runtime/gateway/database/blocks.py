@@ -33,8 +33,8 @@ class Blocks:
 
     def failure(self, call: Call, name: str, *, writes: bool) -> Failure | None:
         """As :meth:`of`, but exempt the calls that have no client's credential, such as a migration
-        or the search for a lost commit's outcome."""
-        if not self._blocked or call.caller.validity is None:
+        or the search for a lost commit's outcome, and those of an admin key that ignores blocks."""
+        if not self._blocked or call.caller.validity is None or call.ignores_blocks:
             return None
         return self.of(call.app, name, writes=writes)
 

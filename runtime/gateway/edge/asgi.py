@@ -75,6 +75,7 @@ _ALLOWED_HEADERS: Final = (
     "Authorization",
     "X-API-Key",
     "X-Torpor-Application",
+    "X-Torpor-Blocks",
     "X-Torpor-Create",
     "X-Torpor-Database-Id",
     "X-Torpor-Schema",
