@@ -130,7 +130,7 @@ def test_status_lists_more_failures_than_the_set_stores_and_resume_retries_them(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(changes, "FAILURES", 2)
-    monkeypatch.setattr(commands, "LISTED", 3)
+    monkeypatch.setattr("runtime.node.migrations.status.LISTED", 3)
 
     async def scene(life: Life) -> None:
         await migrate(life, "push", files=FIRST)

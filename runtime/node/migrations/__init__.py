@@ -8,7 +8,7 @@
 - :mod:`runtime.common.tasks.migrations` declares a rehearsal, which :mod:`runtime.node.scans` runs
   on many databases.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
-- ``census`` counts the schemas of hibernating databases for the status.
+- ``status`` reads a set's databases, and ``census`` counts the schemas of those that hibernate.
 - ``stops`` waits until the migrations that a command has stopped have ended.
 - ``forks`` has a database store its pending migrations before it is forked out of its set.
 

@@ -30,7 +30,7 @@ def add_migrations(
     stops = Stops(node, gateway)
     timeout_s = settings.gateway.migration_timeout
     migrations = Migrations(node.state, store, lease, stops, scanner, timeout_s)
-    node.on_record.append(migrations.record_changed)
+    node.on_record.append(migrations.statuses.record_changed)
     rollouts = Rollouts(node, store, lease, gateway, scanner, histories)
     node.add(store, lease, rollouts, migrations, Forks(lease, gateway))
     return store, lease, stops
