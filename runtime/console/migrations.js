@@ -143,7 +143,7 @@ function Actions({ set, onChange }) {
   }
 
   const canUndo = !state.startsWith("undo") && pushedOf(set).length > 0;
-  const canResume = state === "paused" || (state === "done" && failed > 0);
+  const canResume = state === "paused" || ((state === "done" || state === "undone") && failed > 0);
   return html`
     <div class="row">
       ${canUndo && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo<//>`}

@@ -18,7 +18,7 @@ from typing import Annotated, Final
 import msgspec
 
 from protocol.wire.versions import Since
-from runtime.common.operations.migrations import Fault, RolloutState, Wave
+from runtime.common.operations.migrations import REHEARSED, Fault, RolloutState, Wave
 from runtime.common.sql.plans import Migration, Plan
 
 SYSTEM_APP: Final = "torpor-system"
@@ -60,6 +60,14 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     """How many pushes were undone."""
     pushed_at: Annotated[int, Since(8)] = 0
     """When the latest push was made, in Unix nanoseconds, or 0 under an older protocol version."""
+    has_overflowed: Annotated[bool, Since(9)] = False
+    """Whether ``failures`` has been full since all databases were last rehearsed, so that others
+    may fail too."""
+
+    @property
+    def rehearsed_failures(self) -> set[str]:
+        """The names in ``failures`` on which only a rehearsal has failed."""
+        return {name for name, fault in self.failures.items() if fault == REHEARSED}
 
     @property
     def push(self) -> str:

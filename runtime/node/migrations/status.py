@@ -16,7 +16,7 @@ import trio
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.common.operations import migrations as operations
-from runtime.common.operations.migrations import CANCELLED, RESUMED, DatabaseError
+from runtime.common.operations.migrations import CANCELLED, REHEARSED, RESUMED, DatabaseError
 from runtime.common.sql.plans import Plan
 from runtime.common.sql.sets import ALL_OTHERS, MigrationSet
 from runtime.common.tasks.migrations import Finding, Task
@@ -185,9 +185,9 @@ class Statuses:
 
 def _has_unlisted_failures(migration_set: MigrationSet) -> bool:
     """Return whether a rollout that has stopped may have failed on more databases than the set
-    remembers. The failures of an undo need no memory, because their databases show them."""
-    is_full = len(migration_set.failures) >= changes.FAILURES
-    return is_full and migration_set.state in ("paused", "done")
+    remembers."""
+    has_stopped = migration_set.state in ("paused", "done", "undone")
+    return has_stopped and changes.may_have_unlisted_failures(migration_set)
 
 
 def _is_ahead(migration_set: MigrationSet, finding: Finding) -> bool:
@@ -199,7 +199,11 @@ def _is_current(migration_set: MigrationSet, finding: Finding) -> bool:
     """Return whether a database has the set's newest schema, and no other migration."""
     name = finding.database
     fault = None if name in migration_set.final else migration_set.failures.get(name)
-    if migration_set.state == "undone" and fault not in (None, *undo.obstacles(force=False)):
+    if migration_set.state == "undone" and fault not in (
+        None,
+        REHEARSED,
+        *undo.obstacles(force=False),
+    ):
         return False  # The undo has not reached it, so a withdrawn migration may still commit.
     is_ahead = _is_ahead(migration_set, finding)
     return finding.number == migration_set.plan.last and not finding.error and not is_ahead
@@ -220,6 +224,11 @@ def _error(migration_set: MigrationSet, finding: Finding) -> str:
         )
     if fault in (None, undo.KEPT):
         return ""
+    if fault == REHEARSED:
+        return (
+            "its migration has failed in the rehearsal: a check of the folder names the statement "
+            "and the row, and resuming the rollout tries again"
+        )
     is_final = finding.database in migration_set.final
     retry = ", and resuming the rollout tries again" if is_final else ""
     if fault in (CANCELLED, RESUMED):
