@@ -29,7 +29,7 @@ import { html, useState } from "./vendor/core.js";
  * @typedef {{app: string, match: string, push: string, state: keyof typeof STATES, detail: string,
  *   migrations: string[], first: number, previous: number, databases: number, current: number,
  *   unknown: number, failed: number, failures: DatabaseError[], withdrawn: string[],
- *   ahead: number, ahead_names: string[],
+ *   ahead: number, ahead_names: string[], failed_behind?: number,
  *   schemas: {number: number, databases: number}[]}} MigrationSet
  * @typedef {{set: MigrationSet, onChange: () => void}} SetProps
  */
@@ -99,6 +99,14 @@ function pushedOf({ migrations, previous, first }) {
 }
 
 /**
+ * Returns on how many databases an undo has failed. On the others, an older migration has.
+ * @param {MigrationSet} set
+ */
+function unrestoredOf({ failed, failed_behind: behind = 0 }) {
+  return failed - behind;
+}
+
+/**
  * Opens the dialog that undoes the push that `set` shows. The gateway rejects the request if another
  * push has landed meanwhile.
  * @param {MigrationSet} set
@@ -108,7 +116,7 @@ function undo(set) {
   const isRepeated = set.state === "undone";
   const names = isRepeated ? set.withdrawn : pushedOf(set);
   const effect = isRepeated
-    ? `This push is withdrawn, but is still applied to ${counted(set.failed + set.ahead, "database")}. This tries again to restore those.`
+    ? `This push is withdrawn, but is still applied to ${counted(unrestoredOf(set) + set.ahead, "database")}. This tries again to restore those.`
     : `This withdraws ${counted(names.length, "migration")}, and restores each migrated database to its state just before, unless it was written to since.`;
   return prompt({
     title: `Undo the push to ${titleOf(set)}`,
@@ -143,12 +151,16 @@ function Actions({ set, onChange }) {
   }
 
   const canUndo = !state.startsWith("undo") && pushedOf(set).length > 0;
-  const canResume = state === "paused" || ((state === "done" || state === "undone") && failed > 0);
+  const unrestored = unrestoredOf(set);
+  const canResume =
+    state === "paused" ||
+    (state === "done" && failed > 0) ||
+    (state === "undone" && failed > unrestored);
   return html`
     <div class="row">
       ${canUndo && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo<//>`}
-      ${state === "undone" && failed > 0 && html`<${Button} kind="primary" icon="Undo2" onClick=${undoClicked}>Finish the undo<//>`}
-      ${state === "undone" && !failed && ahead > 0 && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo again<//>`}
+      ${state === "undone" && unrestored > 0 && html`<${Button} kind="primary" icon="Undo2" onClick=${undoClicked}>Finish the undo<//>`}
+      ${state === "undone" && !unrestored && ahead > 0 && html`<${Button} icon="Undo2" onClick=${undoClicked}>Undo again<//>`}
       ${state === "rolling" && html`<${Button} icon="Pause" onClick=${() => order("pause")}>Pause<//>`}
       ${state === "paused" && failed > 0 && html`<${Button} onClick=${() => order("resume", { force: true })}>Resume past failures<//>`}
       ${canResume && html`<${Button} kind="primary" icon="Play" onClick=${() => order("resume")}>Resume<//>`}

@@ -13,8 +13,10 @@ from runtime.gateway.routing import known_sets
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.node.changes.activity import Activity
 from runtime.node.changes.feed import Feed
-from runtime.node.migrations import changes, lease
+from runtime.node.migrations import changes, lease, store
 from runtime.node.migrations.commands import Migrations
+from runtime.node.migrations.forks import Forks
+from runtime.node.migrations.rollouts import Rollouts
 from runtime.node.migrations.store import SetStore
 from tests.ablations.switches import Switch, never, replaced
 
@@ -38,7 +40,10 @@ ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "no lease": replaced(known_sets.SetLease, "require", _returning(None)),
     "shown before it has settled": replaced(known_sets.SetLease, "has_settled", _returning(True)),
     "leases are not outlasted": replaced(lease, "OUTLAST_S", 0.0),
-    "first set without all nodes": replaced(SetStore, "_announce_to_all", _returning(None)),
+    "shown to all but one node": replaced(store, "_marked", lambda sets, **_: sets),
+    "sleepers of a first push": replaced(Rollouts, "_unstored", _returning([])),
+    "undrop of stored pages": replaced(Forks, "_migrate_undropped", _returning("")),
+    "undrop at any schema": replaced(Forks, "shown_schema", lambda *_: None),
     "no file": replaced(SetStore, "_save", _returning(True)),
     "no rows from other nodes": replaced(SetStore, "pull", _returning(False)),
     "rows of any age": replaced(SetStore, "_may_lack", _always),

@@ -205,7 +205,7 @@ def test_only_an_admin_key_that_ignores_blocks_migrates_a_suspended_database(
             with connect(node, ignore_blocks=True) as connection:
                 connection.execute("BEGIN IMMEDIATE")
                 connection.execute(f"ALTER TABLE t ADD COLUMN c{number}")
-                time.sleep(1.2 if node is first else 0)  # A block ends idle sessions by then.
+                time.sleep(0.6 if node is first else 0)  # A block ends idle sessions by then.
                 connection.execute("INSERT INTO t (n) VALUES (?)", [number])
                 connection.commit()
                 assert len(connection.execute("SELECT * FROM t").fetchall()) == number + 1

@@ -1,5 +1,5 @@
 """A push and its status take the databases in pages, and the status reads only those that may have
-changed."""
+changed. What the rehearsal of a push has found stays known."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import trio
 
 from protocol.wire.records import Record
 from runtime.common.operations import migrations as operations
-from runtime.node.migrations import rollouts
+from runtime.node.migrations import changes, rollouts
 from runtime.node.scans import selection
 from runtime.sandbox.migrations.rehearsal import Rehearsal
 from tests.simulation.life import Life, Options
@@ -95,12 +95,31 @@ async def schemas(life: Life, node: int = 0) -> dict[int, int]:
 
 async def push(life: Life, files: dict[str, str], **options: object) -> dict[str, Any]:
     """Push, follow the rollout as the command does, and return the rehearsal's summary."""
-    pushed = await life._insist(0, "POST admin/migration/push", **SET, files=files, **options)
+    return (await migrate(life, "push", files=files, **options))["rehearsal"]
+
+
+async def migrate(life: Life, command: str, **options: object) -> dict[str, Any]:
+    response = await life._insist(0, f"POST admin/migration/{command}", **SET, **options)
     with trio.fail_after(60):
-        while (await status(life))["state"] == "rolling":  # noqa: ASYNC110
+        while (await status(life))["state"] in ("rolling", "undoing"):  # noqa: ASYNC110
             await trio.sleep(0.3)
     await trio.sleep(2)
-    return pushed.body["rehearsal"]
+    return response.body
+
+
+async def expect_failures(life: Life, *names: str) -> None:
+    """Expect that each node's status names these databases, and that the cluster's warns."""
+    for node in (0, 1):
+        listed = [failure["database"] for failure in (await status(life, node))["failures"]]
+        assert listed == [*names], "the status lists other failures"
+    warnings = [
+        finding
+        for machine in life.cluster.machines
+        for service in machine.parts.node.services
+        if isinstance(service, rollouts.Rollouts)
+        for finding in machine.call(service.problems)
+    ]
+    assert ("has failed on" in str(warnings)) == bool(names)
 
 
 def test_push_reads_a_hibernating_database_once_and_the_status_follows_its_changes(
@@ -127,7 +146,7 @@ def test_push_reads_a_hibernating_database_once_and_the_status_follows_its_chang
         for _ in range(2):
             followed = await status(life)
             assert (followed["databases"], followed["current"]) == (5, 3)
-            assert [failure["database"] for failure in followed["failures"]] == ["m4"]
+            assert [failure["database"] for failure in followed["failures"]] == ["m1", "m4"]
         # This node has no census, and reads all databases.
         assert await status(life, node=1) == followed
 
@@ -139,10 +158,7 @@ def test_eager_push_and_its_undo_reach_the_databases_of_all_pages(run: Run) -> N
     async def scene(life: Life) -> None:
         await push(life, FILES, force=True, eager=True)
         assert await schemas(life) == {1: 2, 2: 3}
-        await life._insist(0, "POST admin/migration/undo", **SET)
-        with trio.fail_after(60):
-            while (await status(life))["state"] == "undoing":  # noqa: ASYNC110
-                await trio.sleep(0.3)
+        await migrate(life, "undo")
         undone = await status(life)
         assert (undone["current"], undone["failures"]) == (5, [])
 
@@ -169,3 +185,62 @@ def test_status_that_runs_out_of_time_says_so_and_the_next_one_continues(
         assert partial["current"] == 5
 
     run(scene)
+
+
+async def failing_sleepers_stay_listed_until_they_are_fixed(life: Life) -> None:
+    records = life.cluster.machines[0].parts.node.state.records
+    versions = {key: record.version for key, record in records.items()}
+    await push(life, FILES, force=True)
+    await expect_failures(life, "m1", "m4")
+    await migrate(life, "resume")
+    await expect_failures(life, "m1", "m4")
+    for key, record in records.items():
+        assert record.creation.name not in ("m1", "m4") or record.version == versions[key]
+
+    for fixed, remaining in (("m1", ["m4"]), ("m4", [])):
+        await execute(life, fixed, "DELETE FROM cell WHERE rowid = 2")
+        await migrate(life, "resume")
+        await expect_failures(life, *remaining)
+
+
+async def undo_keeps_only_the_failures_of_older_migrations(life: Life) -> None:
+    """The second migration has really failed on m4, and on m1 in the rehearsal. The third would
+    fail on m2."""
+    await execute(life, "m2", "INSERT INTO cell VALUES (-1)")
+    await sleep(life, "m2")
+    await push(life, FILES, force=True)
+    await execute(life, "m4", "DELETE FROM cell WHERE 0")
+    third = {"3_absolute.sql": "CREATE UNIQUE INDEX absolute ON cell (abs(value))"}
+    await push(life, FILES | third, force=True)
+    await expect_failures(life, "m1", "m2", "m4")
+    await migrate(life, "undo")
+    await expect_failures(life, "m1", "m4")
+    assert (await status(life))["failed_behind"] == 2
+    assert "nothing was changed" in (await migrate(life, "undo"))["detail"]
+
+
+LISTED = failing_sleepers_stay_listed_until_they_are_fixed
+UNDONE = undo_keeps_only_the_failures_of_older_migrations
+
+
+@pytest.mark.parametrize(("scene", "room"), [(LISTED, 100), (LISTED, 1), (UNDONE, 100)])
+def test_failure_of_a_forced_push_stays_known(
+    run: Run, scene: Scene, room: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, "FAILURES", room)
+    run(scene)
+
+
+@pytest.mark.parametrize(
+    ("scene", "rule", "ablated"),
+    [
+        (LISTED, "with_rehearsal", lambda migration_set, *_, **__: migration_set),
+        (UNDONE, "_older_failures", lambda _: {}),
+    ],
+)
+def test_failure_is_forgotten_without_its_rule(
+    run: Run, scene: Scene, rule: str, ablated: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, rule, ablated)
+    with pytest.raises(AssertionError, match="the status lists other failures"):
+        run(scene)

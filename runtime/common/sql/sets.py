@@ -63,6 +63,9 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     has_overflowed: Annotated[bool, Since(9)] = False
     """Whether ``failures`` has been full since all databases were last rehearsed, so that others
     may fail too."""
+    is_unannounced: Annotated[bool, Since(9)] = False
+    """Whether a node may not know that the application has sets, and so serve its databases without
+    a lease and as they are stored. No schema is shown unstored meanwhile."""
 
     @property
     def rehearsed_failures(self) -> set[str]:

@@ -10,7 +10,7 @@
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
 - ``status`` reads a set's databases, and ``census`` counts the schemas of those that hibernate.
 - ``stops`` waits until the migrations that a command has stopped have ended.
-- ``forks`` has a database store its pending migrations before it is forked out of its set.
+- ``forks`` stores a database's pending migrations if it is forked or undropped out of its set.
 
 :mod:`runtime.sandbox.migrations` is the confined code that reads, applies and rehearses them.
 

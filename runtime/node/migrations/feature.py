@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from runtime.common.settings.load import Settings
 from runtime.common.tasks.migrations import Finding, Task
+from runtime.node.history.handlers.dropped import Dropped
 from runtime.node.history.service import Histories
 from runtime.node.migrations.commands import Migrations
 from runtime.node.migrations.forks import Forks
@@ -22,6 +23,7 @@ def add_migrations(
     *,
     gateway: GatewayHost,
     histories: Histories,
+    dropped: Dropped,
     scanner: Scanner[Task, Finding],
 ) -> tuple[SetStore, SetLease, Stops]:
     """Add the services to the node, and return the parts that other features use."""
@@ -32,5 +34,7 @@ def add_migrations(
     migrations = Migrations(node.state, store, lease, stops, scanner, timeout_s)
     node.on_record.append(migrations.statuses.record_changed)
     rollouts = Rollouts(node, store, lease, gateway, scanner, histories)
-    node.add(store, lease, rollouts, migrations, Forks(lease, gateway))
+    forks = Forks(store, lease, gateway)
+    dropped.shown_schema = forks.shown_schema
+    node.add(store, lease, rollouts, migrations, forks)
     return store, lease, stops

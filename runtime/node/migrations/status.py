@@ -119,6 +119,7 @@ class Statuses:
         total = numbers.total()
         current = numbers[last]
         failed = 0
+        failed_behind = 0
         failures = list[DatabaseError]()
         ahead: list[str] = []
         slow: list[Finding] = []
@@ -143,6 +144,8 @@ class Statuses:
                     current += 1
                 elif error:
                     failed += 1
+                    if finding.number is not None and finding.number < last:
+                        failed_behind += 1
                     if finding.database > cursor:
                         failures.append(DatabaseError(finding.database, error))
             failures = sorted(failures, key=lambda failure: failure.database)[:LISTED]
@@ -176,6 +179,7 @@ class Statuses:
                 [summary, describe_state(migration_set), *_progress(migration_set, slow)]
             ),
             failed=failed,
+            failed_behind=failed_behind,
             push=migration_set.push,
             withdrawn=[migration.name for migration in migration_set.withdrawn],
             ahead=len(ahead),
@@ -199,11 +203,8 @@ def _is_current(migration_set: MigrationSet, finding: Finding) -> bool:
     """Return whether a database has the set's newest schema, and no other migration."""
     name = finding.database
     fault = None if name in migration_set.final else migration_set.failures.get(name)
-    if migration_set.state == "undone" and fault not in (
-        None,
-        REHEARSED,
-        *undo.obstacles(force=False),
-    ):
+    is_unreached = fault not in (None, REHEARSED, *undo.obstacles(force=False))
+    if migration_set.state == "undone" and is_unreached:
         return False  # The undo has not reached it, so a withdrawn migration may still commit.
     is_ahead = _is_ahead(migration_set, finding)
     return finding.number == migration_set.plan.last and not finding.error and not is_ahead

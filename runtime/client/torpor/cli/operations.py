@@ -90,5 +90,6 @@ OPERATIONS: Final = {
     "migrate renew": Operation("GET", "", 30.0, needs="node"),
     "migrate settle": Operation("GET", "", 30.0, needs="node"),
     "migrate before fork": Operation("GET", "", 3600.0, needs="node"),
+    "migrate after undrop": Operation("GET", "", 3600.0, needs="node"),
     "migrate check import": Operation("GET", "", 3600.0, needs="node"),
 }

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -41,6 +41,7 @@ from runtime.common.machine.directories import (
 )
 from runtime.common.operations import history as operations
 from runtime.common.operations.declaration import OfApp, Rejected
+from runtime.common.operations.migrations import AFTER_UNDROP, AfterUndrop
 from runtime.node.history import segment
 from runtime.node.history.errors import HistoryError
 from runtime.node.history.handlers.origins import Contents, Origins, internal_of
@@ -103,6 +104,9 @@ class Note(msgspec.Struct, frozen=True):
     that ``end`` is final."""
     max_size: Annotated[int, Since(3)] = 0
     """The database's own size limit in bytes, or 0."""
+    schema: Annotated[int | None, Since(9)] = None
+    """The number of the migration that the database's reads have shown, whether or not it was
+    stored. It is None if this member did not know."""
 
 
 Notes = dict[str, Note]
@@ -153,6 +157,8 @@ class Dropped(Service):
         self.changes = 0
         """A counter that is incremented whenever a dropped replica's log has been archived, so that
         other services can poll for changes."""
+        self.shown_schema: Callable[[DatabaseName], int | None] = lambda _name: None
+        """Returns :attr:`Note.schema`. The feature of migrations sets this."""
         self._deleted: set[str] = set()
         for file in lookup.matching(directories.histories, f"*/{NOTE}"):
             with suppress(OSError, msgspec.MsgspecError):
@@ -212,6 +218,7 @@ class Dropped(Service):
             return self.notes[key]
         files = self._directories.replica(action.internal, key)
         note = Note(name.app, name.name, action.internal, key, clock.latest(), 0)
+        note = replace(note, schema=self.shown_schema(name))
         if action.log != "unstarted":  # Otherwise any files are those of an earlier generation.
             with suppress(OSError):
                 note = replace(note, size=wal.size(files))
@@ -398,6 +405,16 @@ class Dropped(Service):
         detail += "" if complete else "; writes that only the missing members had are lost"
         detail += f"; a restore to {undo} undoes this" if undo else ""
         await self._origins.serving.until_served(incarnation, detail, size)
+        # A member that had missed a push has noted an older schema.
+        schemas = [noted.schema for noted in notes.values() if noted.schema is not None]
+        undropped = AfterUndrop(
+            app=arguments.app,
+            name=name,
+            former_name=arguments.name,
+            number=max(schemas, default=None),
+        )
+        if lacking := await self._node.call(AFTER_UNDROP, undropped, request):
+            detail += f"; {lacking}"
         return {"detail": detail, "undo": undo}
 
     async def _notes_to_undrop(self, arguments: operations.Undrop) -> Notes:
