@@ -7,4 +7,5 @@
 - ``rehearsal`` is the program that tries migrations on databases without changing them.
   ``squash`` compares a squash with the migrations that it replaces.
 - ``folders`` parses the folders of files that migration tools write.
+- ``django_steps`` decides which of the steps that Django has pushed fit a database.
 """

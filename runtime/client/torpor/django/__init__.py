@@ -8,7 +8,7 @@ Start with ``base``, which is the backend. ``scope`` knows the tenant of the run
 ``tenants`` creates, lists and drops tenants. ``middleware`` chooses the tenant of a request.
 ``binding`` keeps objects, signatures and cached values in their tenant, ``files`` does so for
 uploads, and ``jobs`` and ``celery_jobs`` for queues. ``diagnosis`` explains the errors of a
-tenant that was dropped or lacks a migration.
+tenant that was dropped or lacks a migration. ``deploy`` has the parts of ``migrate_tenants``.
 """
 
 from torpor.django.scope import current_tenant, tenant

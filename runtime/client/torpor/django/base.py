@@ -156,6 +156,8 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     checks_migrations = True
     """Whether an error such as "no such column" triggers a check for migrations that the tenant
     lacks, so that its message can name them."""
+    ignores_blocks = False
+    """Whether the connection also reaches a suspended tenant, if its key has the scope admin."""
     _tenant: str | None = None
     _database_id: str | None = None
     _torpor: Client | None = None
@@ -185,10 +187,14 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             timeout = address.timeout or options.get("timeout", 40.0)
             factory = options.get("client_factory", SharedClient)
             try:
-                tls = trusting(address.ca)
+                extras: dict[str, Any] = {**trusting(address.ca)}
             except ValueError as error:
                 raise ImproperlyConfigured(str(error)) from None
-            self._torpor = factory(address.app, address.peers, address.key, timeout=timeout, **tls)
+            if self.ignores_blocks:
+                extras["ignore_blocks"] = True
+            self._torpor = factory(
+                address.app, address.peers, address.key, timeout=timeout, **extras
+            )
         assert self._torpor is not None
         return self._torpor
 

@@ -10,6 +10,7 @@ appears with all its tables at once, and with the rows that signals create, such
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -21,13 +22,19 @@ from torpor import dbapi
 from torpor.calls import NAME, NAME_RULE
 from torpor.django import identity
 from torpor.django.identity import is_missing, template_of
-from torpor.django.scope import NO_PATTERN, database_ids, forget_identities
-from torpor.errors import NoSuchDatabase
+from torpor.django.scope import NO_PATTERN, database_ids, forget_identities, tenant
+from torpor.errors import NoSuchDatabase, TorporError
 
 
-def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
+def create_tenant(
+    name: str, *, setup: Callable[[], object] | None = None, using: str = DEFAULT_DB_ALIAS
+) -> None:
     """Create a tenant's database with all its tables. If several callers create the same tenant,
     only one succeeds.
+
+    ``setup`` is called inside the new tenant, to create its first rows. If that or the creation
+    fails, the tenant is dropped, so that its name is free again. That needs a key of scope
+    ``admin``.
 
     Raises:
         ValueError: The name is not valid, or does not match ``TORPOR_TENANTS``.
@@ -47,7 +54,17 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
         ) from None
     forget_identities()
     database_ids().pop((using, name), None)  # A job may replace its own tenant.
-    identity.store_new(connection, name, fork.id)
+    try:
+        identity.store_new(connection, name, fork.id)
+        if setup is not None:
+            with tenant(name, using=using):
+                setup()
+    except BaseException as error:
+        try:
+            client.database(connection.database_of(name)).drop(id=fork.id)
+        except TorporError as failure:
+            error.add_note(f"The tenant {name} could not be dropped again: {failure}")
+        raise
 
 
 def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:

@@ -7,7 +7,7 @@ from django.views.decorators.http import require_POST
 
 from notes.models import Note
 from torpor import Conflict
-from torpor.django import create_tenant, current_tenant, drop_tenant, tenant
+from torpor.django import create_tenant, current_tenant, drop_tenant
 
 
 def tenant_of(request):
@@ -20,13 +20,11 @@ def tenant_of(request):
 @require_POST
 def sign_up(_request, name):
     try:
-        create_tenant(f"t-{name}")
+        create_tenant(f"t-{name}", setup=lambda: Note.objects.create(text="Welcome"))
     except ValueError:
         return HttpResponse("That name is not valid.\n", status=400)
     except Conflict:
         return HttpResponse("That name is taken.\n", status=409)
-    with tenant(f"t-{name}"):
-        Note.objects.create(text="Welcome")
     return HttpResponse(status=201)
 
 

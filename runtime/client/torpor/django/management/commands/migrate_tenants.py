@@ -1,7 +1,7 @@
 """``manage.py migrate_tenants``: Django's ``migrate`` for all databases of the project.
 
 The command keeps no state. Each database has its own table ``django_migrations``, so running the
-command again resumes it.
+command again resumes it. :mod:`torpor.django.deploy` has its parts.
 """
 
 # Django carries no annotations.
@@ -9,49 +9,20 @@ command again resumes it.
 
 from __future__ import annotations
 
-from contextlib import ExitStack, nullcontext
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from django.core.management import BaseCommand, CommandError, call_command
-from django.core.management.commands import migrate
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
-from django.db.migrations.recorder import MigrationRecorder
+import click
+from django.conf import settings
+from django.core.management import BaseCommand, CommandError
+from django.db import DEFAULT_DB_ALIAS, connections
 
 from torpor.django import identity
-from torpor.django.scope import tenant
+from torpor.django.deploy import real, trial
+from torpor.django.deploy.steps import NotPushed, StepSet
 from torpor.django.tenants import exists, list_tenants
-
-
-class _AtomicMigrate(migrate.Command):
-    """Django's ``migrate``, but each migration commits together with its record.
-
-    Django records a migration that creates an index only after it has committed. If the process
-    dies in between, the next run adds the field again, and sets all its values to the default. Two
-    runs at the same time can do the same."""
-
-    requires_system_checks = ()
-
-    def handle(self, *args: Any, **options: Any) -> None:
-        self._using = options["database"]
-        with ExitStack() as self._transaction:
-            super().handle(*args, **options)
-
-    def migration_progress_callback(
-        self, action: str, migration: Any = None, fake: bool = False
-    ) -> None:
-        connection = connections[self._using]
-        if action in ("apply_start", "unapply_start") and migration.atomic:
-            # SQLite can switch foreign keys off only outside a transaction.
-            self._transaction.enter_context(connection.constraint_checks_disabled())
-            self._transaction.enter_context(transaction.atomic(self._using))
-            records = set(MigrationRecorder(connection).migration_qs.values_list("app", "name"))
-            migration_keys = migration.replaces or [(migration.app_label, migration.name)]
-            is_applied = any(tuple(key) in records for key in migration_keys)
-            if is_applied == (action == "apply_start"):
-                raise CommandError(f"another process has run {migration} meanwhile")
-        elif action in ("apply_success", "unapply_success"):
-            self._transaction.close()
-        super().migration_progress_callback(action, migration, fake)
+from torpor.errors import Refused
 
 
 class Command(BaseCommand):
@@ -66,53 +37,114 @@ class Command(BaseCommand):
         parser.add_argument(
             "--database", default=DEFAULT_DB_ALIAS, help="The alias of the tenants."
         )
+        parser.add_argument(
+            "--jobs", type=int, default=4, help="How many tenants may run Python at once."
+        )
 
     def handle(self, *_: Any, **options: Any) -> None:
-        using = options["database"]
-        list_tenants(using=using)  # A wrong setting or key is reported before anything changes.
-        # Migrate the project's own database and the template first. A migration that fails on
-        # either would fail on all tenants, so its error ends the command.
-        self._migrate(None, options)
-        template = identity.template_of(connections[using])
-        self._migrate(template, options)
+        if options["jobs"] < 1:
+            raise CommandError("--jobs must be at least 1")
+        self._options = options
+        self._using = options["database"]
+        target = tuple(filter(None, (options["app_label"], options["migration_name"])))
+        self._order = real.Order(self._using, target, max(0, options["verbosity"] - 1))
+        self._tried = set[str]()
+        self._failed = list[str]()
+        connection = connections[self._using]
+        template = identity.template_of(connection)
+        # A wrong setting or key is reported before anything changes.
+        has_tenants = bool(list_tenants(using=self._using))
+        steps = StepSet(connection, settings.TORPOR_TENANTS)
 
-        # List the tenants again at the end, because one may have been forked from the old template.
-        tried = set[str]()
-        failed = list[str]()
-        while not tried.issuperset(tenants := list_tenants(using=using)):
-            names = [name for name in tenants if name not in tried]
-            tried.update(names)
-            for name in names:
-                try:
-                    identity.store_if_missing(connections[using], name)
-                    self._migrate(name, options)
-                except Exception as error:  # noqa: BLE001 (a migration may raise anything)
-                    if exists(name, using=using):
-                        failed.append(name)
-                        self.stderr.write(f"{name}: {type(error).__name__}: {error}")
-        total = len(tenants)  # Tenants that were dropped meanwhile do not count.
-        if failed:
+        planned = self._try()
+        self._say(f"Migrating {connection.address.database}")
+        real.migrate_database(self._order, None)
+        if has_tenants and planned.changes_migrations and not self._push(steps, planned):
+            self._migrate_tenants(planned)
+        try:
+            steps.forget_unless_within(planned.applied)
+        except Refused as error:
+            raise CommandError(f"the template cannot be rolled back: {error}") from None
+        # The template comes last, so that the old code can sign tenants up until now.
+        self._say(f"Migrating {template}")
+        real.migrate_database(self._order, template)
+        self._migrate_tenants(planned)
+        if self._tried or planned.changes_migrations:
+            steps.finish()
+
+        total = len(list_tenants(using=self._using))
+        if self._failed:
             raise CommandError(
-                f"{len(failed)} of {total} tenants have failed. Fix them, and run this again"
+                f"{len(self._failed)} of {total} tenants have failed. Fix them, and run this again"
             )
-        identity.store_if_missing(connections[using], template)
+        identity.store_if_missing(connection, template)
         self.stdout.write(f"Done. Tenants: {total}.")
 
-    def _migrate(self, name: str | None, options: dict[str, Any]) -> None:
-        using = options["database"]
-        target = filter(None, (options["app_label"], options["migration_name"]))
-        verbosity = max(0, options["verbosity"] - 1)
-        if options["verbosity"]:
-            self.stdout.write(f"Migrating {name or connections[using].address.database}")
-            self.stdout.flush()
-        with nullcontext() if name is None else tenant(name, using=using):
+    def _try(self) -> trial.Trial:
+        """Try the migrations on copies of the template, and report what that has shown."""
+        try:
+            planned = trial.run(self._order)
+        except Exception as error:
+            error.add_note("This was a trial on a copy of the template. Nothing has changed.")
+            raise
+        shared = getattr(settings, "TORPOR_SHARED_COLUMNS", ())
+        if columns := [name for name in planned.random_columns if name not in shared]:
+            raise CommandError(
+                "nothing was migrated, because the template would get random values, and all new "
+                "tenants would share them. Create those after create_tenant(), or add their "
+                f"columns to TORPOR_SHARED_COLUMNS: {columns}"
+            )
+        for warning in planned.warnings:
+            self.stderr.write(f"Warning: {warning}.", self.style.WARNING)
+        return planned
+
+    def _push(self, steps: StepSet, planned: trial.Trial) -> bool:
+        """Push the recording, and return whether there is one that could be pushed."""
+        obstacle = planned.obstacle
+        if planned.step is not None:
+            self._say("Pushing the migrations to all tenants")
             try:
-                call_command(
-                    _AtomicMigrate(),
-                    *target,
-                    database=using,
-                    interactive=False,
-                    verbosity=verbosity,
-                )
-            finally:
-                connections[using].close()
+                steps.push(planned.step)
+            except NotPushed as error:
+                obstacle = str(error)
+        if obstacle:
+            self._say(f"Each tenant is woken and migrated, because {obstacle}")
+        return not obstacle
+
+    def _migrate_tenants(self, planned: trial.Trial) -> None:
+        """Run Django's own migrate in each tenant that is behind, once. Tenants may sign up
+        meanwhile, so this repeats until it finds no further one."""
+        work = partial(real.migrate_tenant, self._order)
+        has_bar = self._options["verbosity"] == 1 and self.stdout.isatty()
+        while names := self._behind(planned):
+            self._tried.update(names)
+            results = real.in_parallel(work, names, self._options["jobs"])
+            with click.progressbar(
+                results, len(names), "Migrating", hidden=not has_bar, show_pos=True
+            ) as bar:
+                for count, (name, error) in enumerate(bar, 1):
+                    # A tenant that was dropped meanwhile does not count.
+                    if error and exists(name, using=self._using):
+                        self._failed.append(name)
+                        self.stderr.write(f"{name}: {error}")
+                    elif not (error or has_bar):
+                        self._say(f"Migrated {name} ({count} of {len(names)})")
+
+    def _behind(self, planned: trial.Trial) -> list[str]:
+        """Return the untried tenants that are not known to be current. This wakes none."""
+        connection = connections[self._using]
+        names = [name for name in list_tenants(using=self._using) if name not in self._tried]
+        # A fork has the view of its source, and needs one of its own.
+        sql = f"SELECT name FROM {identity.VIEW} WHERE NOT ({planned.is_behind})"  # noqa: S608
+        match = connection.database_of(settings.TORPOR_TENANTS)
+        current = set[str]()
+        with suppress(Refused):  # The key may not open all databases.
+            for result in connection.torpor.query_all(sql, match=match) if names else ():
+                if result.rows is not None and result.rows.rows == ((result.database,),):
+                    current.add(result.database)
+        return [name for name in names if connection.database_of(name) not in current]
+
+    def _say(self, text: str) -> None:
+        if self._options["verbosity"]:
+            self.stdout.write(text)
+            self.stdout.flush()
