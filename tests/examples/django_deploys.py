@@ -1,4 +1,4 @@
-"""Deploys of the example project. ``test_django_deploys.py`` runs this inside a copy of it.
+"""Deploys of the example project. ``test_migrate_tenants.py`` runs this inside a copy of it.
 
 The tests share one project, whose migrations each of them continues."""
 

@@ -32,7 +32,8 @@ DATABASES["public"] = DATABASES["default"].copy()
 DIES_AT_THE_RECORD = """cd saas && python manage.py shell -c '
 import os, signal
 from django.core.management import call_command
-from django.db import connection
+from django.db import connections
+from django.db.models.signals import pre_migrate
 from torpor.django import current_tenant
 
 def die(execute, sql, *rest):
@@ -40,8 +41,11 @@ def die(execute, sql, *rest):
         os.kill(os.getpid(), signal.SIGKILL)
     return execute(sql, *rest)
 
-with connection.execute_wrapper(die):
-    call_command("migrate_tenants")'
+def watch(**_):
+    connections["default"].execute_wrappers.append(die)
+
+pre_migrate.connect(watch)
+call_command("migrate_tenants", jobs=1)'
 """
 
 
@@ -78,14 +82,16 @@ def test_example_signs_up_serves_migrates_and_deletes_tenants(
 
             assert "Done. Tenants: 2." in here.follow(MIGRATES)
             assert here.follow(OPENS_SHELL) == "text,is_done\nWelcome,0\nHello,0\n"
-            # The new model has a column that the running server does not know, so it only reads.
-            assert len(http.get("/notes", headers={"Host": "b.localhost"}).json()) == 1
+            # The running server does not know the new column.
+            assert http.post("/sign-up/c").status_code == 201
+            reply = http.post("/notes", data={"text": "Old"}, headers={"Host": "b.localhost"})
+            assert len(reply.json()) == 2
 
             here.follow(CLOSES, port=port)
             assert http.get("/notes", headers={"Host": "acme.localhost"}).status_code == 404
 
     real = client.list()
-    assert real == ("main", "main-template", "t-b")
+    assert real == ("main", "main-template", "t-b", "t-c")
     here.follow(TESTS)
     assert set(client.list()) == {*real, "main-test"}
 

@@ -91,12 +91,20 @@ class StepSet:
         if not all(key in applied for step in stored for key in step.adds):
             self._forget(stored)
 
-    def finish(self) -> None:
-        """Wait for the rollout, and clear the failures of tenants that have been migrated since."""
+    def failed(self) -> set[str]:
+        """Wait for the rollout, and return the databases on which it has failed. They stay behind,
+        even if their rows would let it succeed by now."""
+        names = set[str]()
         with suppress(Forbidden):
-            if self._stored() and (status := self._wait()) and status.failed:
-                self._request(managed.change("migration/resume", match=self._match, force=True))
-                self._wait()
+            while (status := self._wait(max(names, default=""))) and status.failures:
+                names.update(failure.database for failure in status.failures)
+        return names
+
+    def retry(self) -> None:
+        """Have the set notice which of its failed databases Django has migrated since."""
+        if self.failed() and self._stored():
+            self._request(managed.change("migration/resume", match=self._match, force=True))
+            self._wait()
 
     def _stored(self) -> list[Step]:
         try:
@@ -123,8 +131,10 @@ class StepSet:
             self._roll_out(stored, eager=True)
             self._request(forget, COPY_S)
 
-    def _wait(self) -> managed.MigrationStatus | None:
-        call = managed.page("migration/list", managed.MigrationStatus, match=self._match)
+    def _wait(self, cursor: str = "") -> managed.MigrationStatus | None:
+        """Return the status once no rollout runs, or None if there is no set."""
+        arguments = {"match": self._match, "cursor": cursor}
+        call = managed.page("migration/list", managed.MigrationStatus, **arguments)
         while sets := self._request(call).items:
             if sets[0].state != "rolling":
                 return sets[0]

@@ -54,23 +54,23 @@ class Command(BaseCommand):
         template = identity.template_of(connection)
         # A wrong setting or key is reported before anything changes.
         has_tenants = bool(list_tenants(using=self._using))
-        steps = StepSet(connection, settings.TORPOR_TENANTS)
+        self._steps = StepSet(connection, settings.TORPOR_TENANTS)
 
         planned = self._try()
         self._say(f"Migrating {connection.address.database}")
         real.migrate_database(self._order, None)
-        if has_tenants and planned.changes_migrations and not self._push(steps, planned):
+        if has_tenants and planned.changes_migrations and not self._push(planned):
             self._migrate_tenants(planned)
         try:
-            steps.forget_unless_within(planned.applied)
+            self._steps.forget_unless_within(planned.applied)
         except Refused as error:
             raise CommandError(f"the template cannot be rolled back: {error}") from None
         # The template comes last, so that the old code can sign tenants up until now.
         self._say(f"Migrating {template}")
         real.migrate_database(self._order, template)
         self._migrate_tenants(planned)
-        if self._tried or planned.changes_migrations:
-            steps.finish()
+        if self._tried:
+            self._steps.retry()
 
         total = len(list_tenants(using=self._using))
         if self._failed:
@@ -98,13 +98,13 @@ class Command(BaseCommand):
             self.stderr.write(f"Warning: {warning}.", self.style.WARNING)
         return planned
 
-    def _push(self, steps: StepSet, planned: trial.Trial) -> bool:
+    def _push(self, planned: trial.Trial) -> bool:
         """Push the recording, and return whether there is one that could be pushed."""
         obstacle = planned.obstacle
         if planned.step is not None:
             self._say("Pushing the migrations to all tenants")
             try:
-                steps.push(planned.step)
+                self._steps.push(planned.step)
             except NotPushed as error:
                 obstacle = str(error)
         if obstacle:
@@ -137,11 +137,13 @@ class Command(BaseCommand):
         # A fork has the view of its source, and needs one of its own.
         sql = f"SELECT name FROM {identity.VIEW} WHERE NOT ({planned.is_behind})"  # noqa: S608
         match = connection.database_of(settings.TORPOR_TENANTS)
+        failed = self._steps.failed()
         current = set[str]()
         with suppress(Refused):  # The key may not open all databases.
             for result in connection.torpor.query_all(sql, match=match) if names else ():
                 if result.rows is not None and result.rows.rows == ((result.database,),):
                     current.add(result.database)
+        current -= failed
         return [name for name in names if connection.database_of(name) not in current]
 
     def _say(self, text: str) -> None:

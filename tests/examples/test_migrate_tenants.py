@@ -22,4 +22,4 @@ def test_deploy_gives_each_tenant_its_migrations(three: list[Node], tmp_path: Pa
     with (directory / "settings.py").open("a") as settings:
         settings.write(MORE_SETTINGS)
     here = python_project(directory, three[0], DJANGO_SETTINGS_MODULE="settings")
-    here.run("python -m pytest -qx --tb short --durations 10 django_deploys.py")
+    here.run("python -m pytest -qx --tb short django_deploys.py")
