@@ -59,7 +59,8 @@ def few(client):
 
 def deploy(*target, code=0, **variables):
     command = [sys.executable, "manage.py", "migrate_tenants", *target]
-    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | variables)
+    environment = os.environ | variables
+    done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return done.stdout + done.stderr
 
@@ -198,7 +199,7 @@ def test_set_that_is_full_makes_room_by_itself(few, admin, client):
     for count in range(1, 3):
         sleep(admin, client, FEW)
         add(
-            f"""migrations.RunSQL("UPDATE notes_note SET a = a + length('" + 600_000 * "x" + "')")"""
+            """migrations.RunSQL("UPDATE notes_note SET a = a + length('" + 600_000 * "x" + "')")"""
         )
         assert "Migrated" not in deploy()
         expected = str(1 + 600_000 * count)

@@ -95,7 +95,7 @@ class Command(BaseCommand):
                 f"columns to TORPOR_SHARED_COLUMNS: {columns}"
             )
         for warning in planned.warnings:
-            self.stderr.write(f"Warning: {warning}.", self.style.WARNING)
+            self.stderr.write(f"Warning: {warning}.")
         return planned
 
     def _push(self, planned: trial.Trial) -> bool:
