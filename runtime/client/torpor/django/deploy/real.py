@@ -14,9 +14,11 @@ from multiprocessing.connection import wait
 from typing import Any
 
 from attrs import frozen
+from django.apps import apps
 from django.core.management import CommandError, call_command
 from django.core.management.commands import migrate
 from django.db import connections, transaction
+from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 
 from torpor.django import identity
@@ -48,15 +50,14 @@ class AtomicMigrate(migrate.Command):
 
     def handle(self, *args: Any, **options: Any) -> None:
         self._using = options["database"]
-        with ExitStack() as self._modules, ExitStack() as self._transaction:
+        forget_migration_modules()
+        with ExitStack() as self._transaction:
             super().handle(*args, **options)
 
     def migration_progress_callback(
         self, action: str, migration: Any = None, fake: bool = False
     ) -> None:
         if action in ("apply_start", "unapply_start"):
-            # The next database must not get a random value that the module has computed.
-            self._modules.callback(sys.modules.pop, type(migration).__module__, None)
             if migration.atomic:
                 self._begin(migration, is_forward=action == "apply_start")
         elif action in ("apply_success", "unapply_success"):
@@ -73,6 +74,16 @@ class AtomicMigrate(migrate.Command):
         is_applied = any(tuple(key) in records for key in migration_keys)
         if is_applied == is_forward:
             raise CommandError(f"another process has run {migration} meanwhile")
+
+
+def forget_migration_modules() -> None:
+    """Make Django import the migrations again. A database must not get a value that a module has
+    computed for another one, such as a random default."""
+    labels = (config.label for config in apps.get_app_configs())
+    packages = {MigrationLoader.migrations_module(label)[0] for label in labels}
+    for name, module in [*sys.modules.items()]:
+        if name.rpartition(".")[0] in packages and hasattr(module, "Migration"):
+            del sys.modules[name]
 
 
 @contextmanager
