@@ -53,6 +53,8 @@ class _Scope:
     database_ids: dict[tuple[str, str], str] = Factory(dict)
     """The only database that a tenant's name may reach, by alias and name. Inner blocks share this,
     because a job may enter its own tenant again."""
+    rejected: set[str] = Factory(set)
+    """The aliases whose tenant was requested in the block, although it is unknown."""
 
 
 _OUTSIDE: Final = _Scope({})
@@ -111,6 +113,7 @@ def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
     """
     name = current_tenants().get(using)
     if name == _UNKNOWN_TENANT:
+        _scope.get().rejected.add(using)
         raise ProgrammingError(
             "this thread or process was started inside a tenant, but has none itself: pass it "
             "current_tenant(), and enter tenant() there. In a job, its tenant is not available"
@@ -242,11 +245,12 @@ def on_commit(register: Any, connection: Any, func: Any, *args: Any, **options: 
 
 
 @contextmanager
-def without_database(aliases: Iterable[str]) -> Generator[None]:
-    """Within this block, these aliases lead to no database, not even to that in ``NAME``."""
+def without_database(aliases: Iterable[str]) -> Generator[set[str]]:
+    """Within this block, these aliases lead to no database, not even to that in ``NAME``. Yields a
+    set that gets each alias whose tenant is requested, even if the error is caught."""
     token = _scope.set(_Scope(dict.fromkeys(aliases, _UNKNOWN_TENANT)))
     try:
-        yield
+        yield _scope.get().rejected
     finally:
         _scope.reset(token)
 
