@@ -6,7 +6,7 @@ and the first site. Their ids differ between tenants, so this SQL finds them by 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterator, Mapping
 from typing import Any, Final
 
 from apsw import format_sql_value as literal
@@ -22,6 +22,7 @@ RECEIVERS: Final = frozenset(
     }
 )
 """The receivers of ``pre_migrate`` and ``post_migrate`` whose effects this module reproduces."""
+TABLES: Final = ("django_content_type", "auth_permission", "django_site")
 
 _TYPES: Final = "SELECT id, app_label, model FROM django_content_type ORDER BY id"
 _WITH_TYPES: Final = "auth_permission AS p JOIN django_content_type AS t ON t.id = content_type_id"
@@ -35,7 +36,14 @@ _MISSING_PERMISSIONS: Final = (
     "FROM json_each({}) WHERE (value ->> 0, value ->> 1, value ->> 2) NOT IN "
     f"(SELECT app_label, model, codename FROM {_WITH_TYPES})"
 )
+_OF_MODELS: Final = "(app_label, model) IN (SELECT value ->> 0, value ->> 1 FROM json_each({}))"
+_GUARD: Final = (
+    'CREATE TABLE torpor_guard (differs CONSTRAINT "a renamed model has other content types or '
+    'permissions than in the template: run `manage.py migrate_tenants`" CHECK (NOT differs))'
+)
 
+type Model = tuple[str, str]
+"""An application's label and a model's name, in lower case."""
 type _Rows = dict[int, list[Any]]
 
 
@@ -57,6 +65,25 @@ class Registries:
             of("auth_permission", _PERMISSIONS),
             of("django_site", "SELECT id, domain, name FROM django_site"),
         )
+
+    def guard(self, models: Collection[Model]) -> Iterator[str]:
+        """Yield statements that fail unless a tenant has this database's rows for ``models``. What
+        Django does when it renames a model depends on the rows of both its names."""
+        if not models or not self.types:
+            return
+        conditions: list[str] = []
+        for rows, table, missing in (
+            (self.types, "django_content_type", _MISSING_TYPES),
+            (self.permissions, _WITH_TYPES, _MISSING_PERMISSIONS),
+        ):
+            if rows:
+                own = [row[:3] for row in rows.values() if (*row[:2],) in models]
+                chosen = _OF_MODELS.format(as_json(sorted(models)))
+                conditions.append(f"(SELECT count(*) FROM {table} WHERE {chosen}) <> {len(own)}")
+                conditions.append(f"EXISTS (SELECT 1 {missing.format(as_json(own))})")
+        yield _GUARD
+        yield f"INSERT INTO torpor_guard SELECT {' OR '.join(conditions)}"
+        yield "DROP TABLE torpor_guard"
 
     def changes_since(self, before: Registries) -> Iterator[str]:
         """Yield the statements that rename and add in a tenant what this database has."""
@@ -90,12 +117,17 @@ class Registries:
                 "WHERE NOT EXISTS (SELECT 1 FROM django_site)"
             )
 
-    def conditions(self, models: Container[tuple[str, str]]) -> Iterator[str]:
+    def conditions(self, models: Mapping[Model, Container[str]]) -> Iterator[str]:
         """Yield SQL conditions, of which one is true if ``migrate`` would add a row to a tenant.
-        Rows of other ``models`` are stale, and Django would not add them again."""
+        ``models`` has the codenames of each model's permissions. Other rows are stale, and Django
+        would not add them again."""
         if types := [row for row in self.types.values() if (*row,) in models]:
             yield f"EXISTS (SELECT 1 {_MISSING_TYPES.format(as_json(types))})"
-        if names := [row[:3] for row in self.permissions.values() if (*row[:2],) in models]:
+        if names := [
+            [app, model, codename]
+            for app, model, codename, _ in self.permissions.values()
+            if codename in models.get((app, model), ())
+        ]:
             yield f"EXISTS (SELECT 1 {_MISSING_PERMISSIONS.format(as_json(names))})"
         if self.sites:
             yield "NOT EXISTS (SELECT 1 FROM django_site)"

@@ -10,23 +10,25 @@ sends the same statements.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from attrs import frozen
 from django.apps import apps
-from django.db import connections, migrations
+from django.db import connections, migrations, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.models import signals
 
 from torpor import calls
 from torpor.django import identity, scope
 from torpor.django.deploy import real, registries
-from torpor.django.deploy.registries import Registries, as_json
+from torpor.django.deploy.registries import Model, Registries, as_json
 from torpor.django.deploy.scratch import Scratch
 from torpor.django.deploy.steps import Key, Step
 from torpor.errors import NoSuchDatabase
@@ -38,10 +40,15 @@ _SCHEMA_MODULES: Final = (
     "django.db.migrations.operations.models",
 )
 _RENAMES_TYPE: Final = "django.contrib.contenttypes.management.RenameContentType"
+_LATE_TABLES: Final = re.compile(
+    rf"\b({'|'.join(registries.TABLES)}|django_migrations)\b", re.IGNORECASE
+)
+"""Matches the tables that a step changes only at its end, and not when Django would."""
 _COLUMNS: Final = """
-    SELECT t.name, c.name, c."notnull" AND c.dflt_value IS NULL AND NOT c.pk
-    FROM sqlite_master AS t, pragma_table_info(t.name) AS c
-    WHERE t.type = 'table' AND t.name NOT GLOB 'sqlite_*'"""
+    SELECT t.name, c.name, c."notnull" AND c.dflt_value IS NULL AND NOT c.pk AND NOT c.hidden
+    FROM sqlite_master AS t, pragma_table_xinfo(t.name) AS c
+    WHERE t.type = 'table' AND t.name NOT GLOB 'sqlite_*' AND c.hidden <> 1"""
+"""``hidden`` is 1 for the inner columns of a virtual table, and more for generated columns."""
 _HAS_MIGRATION: Final = "(value ->> 0, value ->> 1) IN (SELECT app, name FROM django_migrations)"
 
 
@@ -72,6 +79,10 @@ class _Run:
     obstacle: str
     values: dict[str, list[str]]
     """The values of each ``table.column`` afterwards, without their times."""
+    renamed: set[Model]
+    """The old and the new names of the models that it has renamed."""
+    models: dict[Model, set[str]]
+    """The models afterwards, with the codenames of their permissions."""
 
 
 @frozen
@@ -102,6 +113,23 @@ class _Migrate(real.AtomicMigrate):
         self._types = before.registries.types.values()
         self.culprit = ""
         """The last migration that has begun without an obstacle."""
+        self.renamed = set[Model]()
+        self.models: dict[Model, set[str]] = {}
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        signals.post_migrate.connect(self._note_models)
+        try:
+            super().handle(*args, **options)
+        finally:
+            signals.post_migrate.disconnect(self._note_models)
+
+    def _note_models(self, apps: Any, **_: Any) -> None:
+        """Django's receivers use these models of the migrations, and not those of the code."""
+        for model in apps.get_models():
+            meta = model._meta
+            codenames = {f"{action}_{meta.model_name}" for action in meta.default_permissions}
+            codenames.update(codename for codename, _ in meta.permissions)
+            self.models[meta.app_label, meta.model_name] = codenames
 
     def migration_progress_callback(
         self, action: str, migration: Any = None, fake: bool = False
@@ -128,6 +156,8 @@ class _Migrate(real.AtomicMigrate):
                     yield "renames a model whose new name has a content type"
             elif not _is_only_sql(operation):
                 yield "runs Python"
+            elif type(operation) is migrations.RunSQL:
+                yield from (f"has SQL on {name}" for name in _late_tables(operation.sql))
 
     def _record(self, migration: Any) -> None:
         scratch = self._scratch
@@ -138,9 +168,11 @@ class _Migrate(real.AtomicMigrate):
             with (
                 scratch.recording(is_on=True),
                 scratch.recorder.watching(),
-                scope.without_database([scratch.alias]),
+                scope.without_database([scratch.alias]) as requests,
             ):
-                return apply(*arguments)
+                state = apply(*arguments)
+            scratch.object_to("asks for its tenant" if requests else "")
+            return state
 
         def unrecorded(code: Any) -> Any:
             def run(*arguments: Any) -> None:
@@ -153,6 +185,8 @@ class _Migrate(real.AtomicMigrate):
         for operation in migration.operations:
             if _name_of(type(operation)) == _RENAMES_TYPE:
                 operation.code = unrecorded(operation.code)
+                self.renamed.add((operation.app_label, operation.old_model))
+                self.renamed.add((operation.app_label, operation.new_model))
 
 
 def _database_operations(operations: list[Any]) -> Iterator[Any]:
@@ -169,18 +203,36 @@ def _is_only_sql(operation: Any) -> bool:
     return type(operation) is migrations.RunSQL or type(operation).__module__ in _SCHEMA_MODULES
 
 
+def _late_tables(sql: Any) -> Iterator[str]:
+    """``sql`` is a script, or a list of statements, each of which may have parameters."""
+    for item in sql if isinstance(sql, (list, tuple)) else [sql]:
+        yield from _LATE_TABLES.findall(str(item[0] if isinstance(item, (list, tuple)) else item))
+
+
 def _name_of(code: Any) -> str:
     return f"{code.__module__}.{getattr(code, '__qualname__', type(code).__name__)}"
 
 
-def _own_receiver() -> str:
-    """Return the name of a receiver that runs the project's Python at each ``migrate``, if any."""
+def _asks_for_tenant(using: str, action: Callable[[], object]) -> bool:
+    # An error of any other cause comes again in the run.
+    with scope.without_database([using]) as requests, suppress(Exception):
+        action()
+    return bool(requests)
+
+
+def _lasting_obstacle(using: str) -> str:
+    """Return why any ``migrate`` may differ between tenants, even one without migrations."""
     for signal in (signals.pre_migrate, signals.post_migrate):
         for config in apps.get_app_configs():
             blocking, awaited = signal._live_receivers(config)
             for name in map(_name_of, [*blocking, *awaited]):
                 if name not in registries.RECEIVERS:
-                    return name
+                    return f"the receiver {name} runs Python"
+    # Django's own receivers consult the routers, and do so outside the recording.
+    for model in apps.get_models():
+        is_allowed = partial(router.allow_migrate_model, using, model)
+        if model._meta.db_table in registries.TABLES and _asks_for_tenant(using, is_allowed):
+            return f"a router asks for the tenant of {model._meta.label}"
     return ""
 
 
@@ -203,7 +255,15 @@ def _run(order: real.Order, file: Path, obstacle: str = "") -> _Run:
         after = _State.read(scratch)
         if scratch.obstacle and not obstacle:
             obstacle = f"{command.culprit} {scratch.obstacle}"
-        return _Run(before, after, scratch.recorder.statements, obstacle, _values(scratch, after))
+        return _Run(
+            before=before,
+            after=after,
+            statements=scratch.recorder.statements,
+            obstacle=obstacle,
+            values=_values(scratch, after),
+            renamed=command.renamed,
+            models=command.models,
+        )
 
 
 def _values(scratch: Scratch, state: _State) -> dict[str, list[str]]:
@@ -219,24 +279,32 @@ def run(order: real.Order) -> Trial:
     """Try ``migrate`` on two copies of the template. Raises whatever a migration raises."""
     connection = connections[order.using]
     template = connection.database_of(identity.template_of(connection))
-    order = real.Order(order.using, order.target)
-    dependencies = {
-        key: migration.dependencies
-        for key, migration in MigrationLoader(None).disk_migrations.items()
-    }
     with TemporaryDirectory() as directory:
         file = Path(directory, "template.db")
         with suppress(NoSuchDatabase):
             file.write_bytes(connection.torpor.request(calls.backup(template, None)))
-        first = _run(order, file)
-        receiver = _own_receiver()
-        changes_migrations = first.before.applied != first.after.applied
-        second = _run(order, file, first.obstacle) if changes_migrations or receiver else first
+        return run_on(real.Order(order.using, order.target), file)
+
+
+def run_on(order: real.Order, file: Path) -> Trial:
+    """Like :func:`run`, for a template in an SQLite file, which stays as it is."""
+    lasting = _lasting_obstacle(order.using)
+    obstacle = lasting
+    real.forget_migration_modules()
+    if _asks_for_tenant(order.using, partial(MigrationLoader, None)):
+        obstacle = obstacle or "a migration asks for its tenant when it is imported"
+    with scope.tenant(identity.template_of(connections[order.using]), using=order.using):
+        on_disk = MigrationLoader(None).disk_migrations
+    dependencies = {
+        key: [*map(tuple, [*migration.dependencies, *migration.replaces])]
+        for key, migration in on_disk.items()
+    }
+    first = _run(order, file, obstacle)
+    changes_migrations = first.before.applied != first.after.applied
+    second = _run(order, file, first.obstacle) if changes_migrations or lasting else first
 
     obstacle = first.obstacle or second.obstacle
-    if receiver:
-        obstacle = f"the receiver {receiver} runs Python"
-    elif [*map(without_times, first.statements)] != [*map(without_times, second.statements)]:
+    if [*map(without_times, first.statements)] != [*map(without_times, second.statements)]:
         obstacle = obstacle or "two recordings differ, as with a random value"
     applied = frozenset(first.after.applied)
     lacked = sorted(dependencies.keys() - applied)
@@ -246,7 +314,7 @@ def run(order: real.Order) -> Trial:
         changes_migrations=changes_migrations,
         step=_step(first, dependencies, lacked) if is_recorded else None,
         obstacle=obstacle,
-        is_behind="1" if receiver else _is_behind(first.after, dependencies, lacked),
+        is_behind="1" if lasting else _is_behind(first, dependencies, lacked),
         random_columns=sorted(
             name for name, values in first.values.items() if values != second.values.get(name)
         ),
@@ -257,8 +325,9 @@ def run(order: real.Order) -> Trial:
 def _step(recorded: _Run, dependencies: dict[Key, list[Key]], lacked: list[Key]) -> Step:
     had = set(recorded.before.applied)
     adds = [key for key in recorded.after.applied if key not in had]
-    known = had & dependencies.keys()
-    parents = {tuple(parent) for key in known for parent in dependencies[key]}
+    # A migration that a squash replaces counts although its file may be gone.
+    known = had & set(dependencies).union(*dependencies.values())
+    parents = {parent for key in known for parent in dependencies.get(key, ())}
     # A time from SQLite's clock would make each read of a hibernating tenant wake it.
     now = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S.%f}"
     noted = (
@@ -266,16 +335,17 @@ def _step(recorded: _Run, dependencies: dict[Key, list[Key]], lacked: list[Key])
         f"SELECT value ->> 0, value ->> 1, '{now}' FROM json_each({as_json(adds)})"
     )
     changes = recorded.after.registries.changes_since(recorded.before.registries)
-    return Step.new(sorted(known - parents), adds, lacked, [*recorded.statements, noted, *changes])
+    guard = recorded.before.registries.guard(recorded.renamed)
+    statements = [*guard, *recorded.statements, noted, *changes]
+    return Step.new(sorted(known - parents), adds, lacked, statements)
 
 
-def _is_behind(wanted: _State, dependencies: dict[Key, list[Key]], lacked: list[Key]) -> str:
-    known = [key for key in wanted.applied if key in dependencies]
-    models = {(model._meta.app_label, model._meta.model_name) for model in apps.get_models()}
+def _is_behind(wanted: _Run, dependencies: dict[Key, list[Key]], lacked: list[Key]) -> str:
+    known = [key for key in wanted.after.applied if key in dependencies]
     conditions = [
         f"EXISTS (SELECT 1 FROM json_each({as_json(known)}) WHERE NOT {_HAS_MIGRATION})",  # noqa: S608
         f"EXISTS (SELECT 1 FROM json_each({as_json(lacked)}) WHERE {_HAS_MIGRATION})",  # noqa: S608
-        *wanted.registries.conditions(models),
+        *wanted.after.registries.conditions(wanted.models),
     ]
     return " OR ".join(conditions)
 
