@@ -9,6 +9,7 @@
 #   npm.txt    an npm for machines without one, borrowed while rqlited is installed
 #   docs.txt   what builds the documentation site (`make docs`)
 #   mlflow.txt MLflow, which a long test installs when it runs, with the versions of dev.txt
+#   helpdesk-*.txt two releases of django-helpdesk, between which a long test deploys, likewise
 #   oldest.txt the oldest Django and SQLAlchemy that the client allows (`make test-oldest`)
 #   tpch.txt   TPC-H's generator and queries, which `python -m tests.bench app` installs when it runs
 #   wagtail.txt Wagtail, which that benchmark installs too, with the versions of dev.txt
@@ -44,3 +45,6 @@ printf '%s\n' alembic hypothesis pytest pytest-timeout pytest-trio pytest-xdist 
     compile next.txt - pyproject.toml --extra django --extra sqlalchemy --constraints "$here/dev.txt"
 echo mlflow-skinny | compile mlflow.txt - --constraints "$here/dev.txt"
 echo wagtail | compile wagtail.txt - --constraints "$here/dev.txt"
+for release in 2.5.1 2.6.4; do
+    echo "django-helpdesk==$release" | compile "helpdesk-$release.txt" - --constraints "$here/dev.txt"
+done
