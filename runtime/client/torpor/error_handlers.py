@@ -18,7 +18,15 @@ _LIBRARIES: Final = ("alembic", "sqlalchemy", "torpor", "contextlib")
 """These packages pass a statement's error on."""
 _MANAGERS: Final = frozenset(
     {"batch_alter_table", "autocommit_block", "begin", "begin_nested", "begin_transaction"}
-    | {"session", "no_autoflush", "closing", "open"}
+    | {
+        "session",
+        "sessionmaker",
+        "no_autoflush",
+        "closing",
+        "open",
+        "nullcontext",
+        "catch_warnings",
+    }
 )
 """The lower-case names of the context managers that are known to pass an error on."""
 
@@ -71,9 +79,12 @@ def _may_catch(block: _Block, frame: FrameType) -> bool:
 
 def _passes_on(manager: ast.expr, frame: FrameType) -> bool:
     """Return whether a context manager is a known one, or a generator that catches nothing."""
-    name = ast.unparse(manager.func if isinstance(manager, ast.Call) else manager)
-    function = inspect.unwrap(frame.f_globals.get(name, len))
+    while isinstance(manager, ast.Call):
+        manager = manager.func
+    name = ast.unparse(manager)
+    function = inspect.unwrap(frame.f_locals.get(name, frame.f_globals.get(name, len)))
     if inspect.isgeneratorfunction(function):
         blocks = _blocks(function.__code__)
         return not any(isinstance(b, ast.With) or _may_catch(b, frame) for b in blocks)
-    return name.rpartition(".")[2].lower() in _MANAGERS
+    # A project gives its sessionmaker any name, such as SessionLocal.
+    return not _MANAGERS.isdisjoint((name.rpartition(".")[2].lower(), type(function).__name__))

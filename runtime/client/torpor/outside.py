@@ -5,10 +5,13 @@ against mistakes, and is no sandbox."""
 
 from __future__ import annotations
 
+import inspect
+import site
 import socket
 import sqlite3
 import sys
-from collections.abc import Callable, Generator
+import sysconfig
+from collections.abc import Callable, Container, Generator
 from contextlib import contextmanager
 from functools import cache
 from types import BuiltinMethodType, CodeType, MethodDescriptorType
@@ -28,6 +31,11 @@ _AUDIT_EVENTS: Final = {
 _CONNECTIONS: Final = (sqlite3.Connection, apsw.Connection, apsw.Cursor)
 _TOOL: Final = 4
 """An id of :mod:`sys.monitoring` that is not reserved for debuggers, coverage or profilers."""
+_LIBRARIES: Final = (
+    sysconfig.get_path("stdlib"),
+    *site.getsitepackages(),
+    site.getusersitepackages(),
+)
 _reports: Final[list[Callable[[str], None]]] = []
 
 
@@ -42,10 +50,28 @@ def _add_audit_hook() -> None:
     sys.addaudithook(audit)
 
 
+def _is_importing_library(loaded: Container[str]) -> bool:
+    """Return whether the caller runs for the import of a library that is not among the ``loaded``
+    modules. Many probe their machine then, as urllib3 does for IPv6."""
+    frame = inspect.currentframe()
+    while frame and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    if frame is None or not frame.f_code.co_filename.startswith(_LIBRARIES):
+        return False
+    # A revision of an installed project is no library. Alembic does not add it to the modules.
+    name = frame.f_globals.get("__name__", "")
+    return name in sys.modules and name not in loaded
+
+
 @contextmanager
 def watched(own: sqlite3.Connection, report: Callable[[str], None]) -> Generator[None]:
     """Call ``report`` before any thread reaches beyond the connection ``own``, with words that say
     how. If it raises, that step fails. Only one such block can run at a time."""
+    loaded = set(sys.modules)
+
+    def notice(how: str) -> None:
+        if not _is_importing_library(loaded):
+            report(how)
 
     # No audit event comes from apsw, or from a connection that is open already, as in a pool. A
     # call site that returns DISABLE is not watched again, which is much faster.
@@ -59,10 +85,10 @@ def watched(own: sqlite3.Connection, report: Callable[[str], None]) -> Generator
         if owner is own:
             return None
         if isinstance(owner, socket.socket):
-            return report(_NETWORK)
+            return notice(_NETWORK)
         # Other drivers that are written in C are recognized by the DB-API's method.
         if isinstance(owner, _CONNECTIONS) or function.__name__ == "cursor":
-            return report(_DATABASE)
+            return notice(_DATABASE)
         return sys.monitoring.DISABLE
 
     _add_audit_hook()
@@ -70,7 +96,7 @@ def watched(own: sqlite3.Connection, report: Callable[[str], None]) -> Generator
     sys.monitoring.register_callback(_TOOL, sys.monitoring.events.CALL, on_call)
     sys.monitoring.set_events(_TOOL, sys.monitoring.events.CALL)
     sys.monitoring.restart_events()
-    _reports.append(report)
+    _reports.append(notice)
     try:
         yield
     finally:

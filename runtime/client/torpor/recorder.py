@@ -6,6 +6,8 @@ schema. All else that it could learn here is a *dependency*: a tenant might have
 
 from __future__ import annotations
 
+import dis
+import inspect
 import re
 import sqlite3
 import time
@@ -167,6 +169,12 @@ class _Unknown:
 
     def __index__(self) -> int:
         return int(self._use())
+
+    def __int__(self) -> int:
+        # The operator % calls this for `%d`, as in a log message, and only a text comes of it.
+        caller = cast("Any", inspect.currentframe()).f_back
+        is_formatted = dis.opname[caller.f_code.co_code[caller.f_lasti]] == "BINARY_OP"
+        return int(_PRINTED_NUMBER) if is_formatted else self.__index__()
 
     def __format__(self, _specification: str = "") -> str:
         return _PRINTED_NUMBER

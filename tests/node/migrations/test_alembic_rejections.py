@@ -62,6 +62,9 @@ REJECTED = [
     ("run('UPDATE t SET a = ?', (run('DELETE FROM t').rowcount,))", "uses the number of rows"),
     ("run(f'UPDATE t SET a = {bind.execute(t.delete()).rowcount}')", "uses .* a number of rows"),
     ("run(f'UPDATE t SET a = {bind.execute(t.insert()).lastrowid}')", "uses the id"),
+    ("if int(bind.execute(t.delete()).rowcount) > 0: pass", "uses the number of rows"),
+    ("run('UPDATE t SET a = %d' % run('DELETE FROM t').rowcount)", "uses .* a number of rows"),
+    ("sa.inspect(bind.engine).get_table_names()", "uses a database connection of its own"),
     ("if bind.execute(t.insert()).lastrowid == 1: pass", "uses the id"),
     ("s = orm.Session(bind); s.add(x := T()); s.flush(); s.add(T(a=x.id)); s.flush()", "uses the id"),
     ("raw.total_changes", "uses the connection's total_changes"),
@@ -89,6 +92,10 @@ ACCEPTED = [
     "try: sa.inspect(bind).get_columns('u')\nexcept sa.exc.NoSuchTableError: insert()",
     "with finishing(), bind.begin_nested(): insert()",
     "with orm.Session(bind) as s: s.add(T(e='x')); s.commit()",
+    "with orm.sessionmaker(bind)() as s: s.add(T(e='x')); s.commit()",
+    "Local = orm.sessionmaker()\nwith Local(bind=bind) as s: s.add(T(e='x')); s.commit()",
+    "import warnings\nwith warnings.catch_warnings(): insert()",
+    "insert(); print('%d rows' % run('UPDATE t SET a = 1').rowcount)",
     "if run('SELECT count(*) FROM pragma_table_info(\"t\")').scalar(): insert()",
     "run('INSERT INTO t (e, a, b) VALUES (?, ?, ?)', ('x', time.time(), time.time_ns()))",
     "run(\"INSERT INTO t (e, f) VALUES ('x', lower(hex(randomblob(16))))\")",
@@ -164,6 +171,11 @@ def test_one_error_names_all_revisions_also_for_what_their_imports_do(project, t
         migration_files(tmp_path)
     causes = re.findall(r"the revision (\w) \S+ (\w+)", str(error.value))
     assert causes == [("b", "differs"), ("c", "uses")]
+
+
+def test_library_may_probe_the_machine_when_it_is_imported(project, tmp_path) -> None:
+    project.write("b", "a", "op.execute('DELETE FROM t')", "import urllib3")
+    assert "DELETE FROM t" in migration_files(tmp_path)["alembic.sql"]
 
 
 def source_hash(project: Project, revision: str) -> str:
