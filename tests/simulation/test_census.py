@@ -219,6 +219,25 @@ async def undo_keeps_only_the_failures_of_older_migrations(life: Life) -> None:
     assert "nothing was changed" in (await migrate(life, "undo"))["detail"]
 
 
+def test_set_is_forgotten_with_more_failures_than_it_lists_once_they_show_nothing_unstored(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scene(life: Life) -> None:
+        files = {
+            "1_cell.sql": FILES["1_cell.sql"],
+            "2_cents.sql": "UPDATE cell SET value = value * 100",
+            "3_unique.sql": FILES["2_unique.sql"],
+        }
+        await push(life, files, force=True)
+        response = await life._request(0, "POST admin/migration/forget", **SET)
+        assert "4 databases" in response.body["detail"]
+        await push(life, files, force=True, eager=True)
+        assert not (await life._request(0, "POST admin/migration/forget", **SET)).problem
+
+    monkeypatch.setattr(changes, "FAILURES", 1)
+    run(scene)
+
+
 LISTED = failing_sleepers_stay_listed_until_they_are_fixed
 UNDONE = undo_keeps_only_the_failures_of_older_migrations
 
