@@ -43,7 +43,7 @@ ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "shown to all but one node": replaced(store, "_marked", lambda sets, **_: sets),
     "sleepers of a first push": replaced(Rollouts, "_unstored", _returning([])),
     "undrop of stored pages": replaced(Forks, "_migrate_undropped", _returning("")),
-    "undrop at any schema": replaced(Forks, "shown_schema", lambda *_: None),
+    "undrop at any schema": replaced(Forks, "shown_schemas", lambda *_: None),
     "no file": replaced(SetStore, "_save", _returning(True)),
     "no rows from other nodes": replaced(SetStore, "pull", _returning(False)),
     "rows of any age": replaced(SetStore, "_may_lack", _always),

@@ -193,6 +193,23 @@ async def undrop_under_another_name_has_what_was_shown(life):
         assert await value_of(life, name) == value, "the undrop has another schema"
 
 
+async def undrop_gets_no_migration_that_has_taken_the_shown_ones_number(life):
+    await create_cell(life, "c0")
+    with patch.object(rollouts, "_EARLY_WAVES", NO_EARLY_WAVES):
+        for files in (CENTS, CENTS | {"3_wrong.sql": "UPDATE cell SET value = 1"}):
+            await life._insist(0, PUSH, **FIRST_SET | {"files": files})
+            await until_done(life)
+        await life._insist(0, "POST database/drop", database="c0")
+        await trio.sleep(5)
+        await life._insist(0, "POST admin/migration/undo", match="c*")
+        await life._until("the undo has ended", lambda: stored_set(life).state == "undone")
+        files = CENTS | {"3_clear.sql": "UPDATE cell SET value = 0"}
+        await life._insist(0, PUSH, **FIRST_SET | {"files": files})
+        await until_done(life)
+    await life._insist(1, "POST admin/database/undrop", name="c0", into="outside")
+    assert await value_of(life, "outside") == 500
+
+
 def without_the_database_of_the_sets():
     async def outage(*_, **__):
         await trio.sleep(20)
@@ -318,6 +335,7 @@ WITHOUT_ABLATION = (
     node_that_cannot_write_its_file_confirms_nothing,
     first_push_that_would_wake_databases_is_rejected_at_once,
     first_push_needs_all_nodes_before_the_upgrade_is_finalized,
+    undrop_gets_no_migration_that_has_taken_the_shown_ones_number,
 )
 FIRST_PUSHES = (
     *WITHOUT_ABLATION,

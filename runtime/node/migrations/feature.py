@@ -35,6 +35,6 @@ def add_migrations(
     node.on_record.append(migrations.statuses.record_changed)
     rollouts = Rollouts(node, store, lease, gateway, scanner, histories)
     forks = Forks(store, lease, gateway)
-    dropped.shown_schema = forks.shown_schema
+    dropped.shown_schemas = forks.shown_schemas
     node.add(store, lease, rollouts, migrations, forks)
     return store, lease, stops

@@ -46,13 +46,16 @@ class Forks(Service):
         except ApiError as problem:
             raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
 
-    def shown_schema(self, database: DatabaseName) -> int | None:
-        """Return the number of the schema that a database's reads show, by this node's copy of the
-        sets, or None if it has no copy yet."""
+    def shown_schemas(self, database: DatabaseName) -> tuple[str, ...] | None:
+        """Return the digests of a database's released schema and of the one before the last push,
+        by this node's copy of the sets, or None if it has no copy yet."""
         if not self._store.is_complete:
             return None
         migration_set = set_of(self._store.copy.of(database.app), database.name)
-        return 0 if migration_set is None else migration_set.target
+        if migration_set is None:
+            return ()
+        numbers = (migration_set.target, migration_set.previous)
+        return tuple(filter(None, map(migration_set.plan.digest, numbers)))
 
     @handles(operations.AFTER_UNDROP)
     async def after_undrop(self, arguments: operations.AfterUndrop) -> str:
@@ -72,9 +75,13 @@ class Forks(Service):
         if migration_set is None:
             return ""
         number = migration_set.target
-        if arguments.number is not None:
-            # A later push may delete the very rows for which the database is brought back.
-            number = min(number, arguments.number)
+        if arguments.digests is not None:
+            # A later push may delete the very rows for which the database is brought back. After an
+            # undo, or in a new set, that push may even have the number of the shown one.
+            while number and migration_set.plan.digest(number) not in arguments.digests:
+                number -= 1
+            if arguments.digests and not number:
+                return f"it may lack migrations that {migration_set.match} no longer has"
         if not number:
             return ""
         wanted = Migrate(

@@ -104,9 +104,9 @@ class Note(msgspec.Struct, frozen=True):
     that ``end`` is final."""
     max_size: Annotated[int, Since(3)] = 0
     """The database's own size limit in bytes, or 0."""
-    schema: Annotated[int | None, Since(9)] = None
-    """The number of the migration that the database's reads have shown, whether or not it was
-    stored. It is None if this member did not know."""
+    schemas: Annotated[tuple[str, ...] | None, Since(9)] = None
+    """The digests of the migration that the database's reads have shown, whether or not it was
+    stored, and of the one to which an undo would return. It is None if this member did not know."""
 
 
 Notes = dict[str, Note]
@@ -157,8 +157,8 @@ class Dropped(Service):
         self.changes = 0
         """A counter that is incremented whenever a dropped replica's log has been archived, so that
         other services can poll for changes."""
-        self.shown_schema: Callable[[DatabaseName], int | None] = lambda _name: None
-        """Returns :attr:`Note.schema`. The feature of migrations sets this."""
+        self.shown_schemas: Callable[[DatabaseName], tuple[str, ...] | None] = lambda _name: None
+        """Returns :attr:`Note.schemas`. The feature of migrations sets this."""
         self._deleted: set[str] = set()
         for file in lookup.matching(directories.histories, f"*/{NOTE}"):
             with suppress(OSError, msgspec.MsgspecError):
@@ -218,7 +218,7 @@ class Dropped(Service):
             return self.notes[key]
         files = self._directories.replica(action.internal, key)
         note = Note(name.app, name.name, action.internal, key, clock.latest(), 0)
-        note = replace(note, schema=self.shown_schema(name))
+        note = replace(note, schemas=self.shown_schemas(name))
         if action.log != "unstarted":  # Otherwise any files are those of an earlier generation.
             with suppress(OSError):
                 note = replace(note, size=wal.size(files))
@@ -406,12 +406,12 @@ class Dropped(Service):
         detail += f"; a restore to {undo} undoes this" if undo else ""
         await self._origins.serving.until_served(incarnation, detail, size)
         # A member that had missed a push has noted an older schema.
-        schemas = [noted.schema for noted in notes.values() if noted.schema is not None]
+        schemas = [noted.schemas for noted in notes.values() if noted.schemas is not None]
         undropped = AfterUndrop(
             app=arguments.app,
             name=name,
             former_name=arguments.name,
-            number=max(schemas, default=None),
+            digests=[*chain(*schemas)] if schemas else None,
         )
         if lacking := await self._node.call(AFTER_UNDROP, undropped, request):
             detail += f"; {lacking}"
