@@ -168,6 +168,17 @@ def welcome(apps, editor):
     assert having(client, "c") == FEW
 
 
+def test_tenant_that_signs_up_again_during_the_deploy_is_migrated_again(few, client):
+    again = f"from torpor.django import *; drop_tenant('{FEW[0]}'); create_tenant('{FEW[0]}')"
+    code = f"""import subprocess, sys
+def sign_up(apps, editor):
+    if current_tenant() == "{FEW[2]}":
+        subprocess.run([sys.executable, "manage.py", "shell", "-c", {again!r}], check=True)"""
+    add(f"migrations.RunPython(sign_up), {field('again')}", code)
+    deploy("--jobs", "1")
+    assert having(client, "again") == FEW
+
+
 @pytest.mark.parametrize(
     ("column", "default"), [("called", "secrets.token_hex"), ("imported", "secrets.token_hex()")]
 )

@@ -98,6 +98,8 @@ class Trial:
     """Why Django has to migrate each tenant itself, or an empty string."""
     is_behind: str
     """An SQL condition that holds in a tenant in which ``migrate`` may have something to do."""
+    differs: str
+    """Like ``is_behind``, for a tenant in which this ``migrate`` has already run."""
     random_columns: list[str]
     """The columns whose values differ between two runs, as ``table.column``."""
     warnings: list[str]
@@ -309,12 +311,14 @@ def run_on(order: real.Order, file: Path) -> Trial:
     applied = frozenset(first.after.applied)
     lacked = sorted(dependencies.keys() - applied)
     is_recorded = changes_migrations and not obstacle
+    differs = _is_behind(first, dependencies, lacked)
     return Trial(
         applied=applied,
         changes_migrations=changes_migrations,
         step=_step(first, dependencies, lacked) if is_recorded else None,
         obstacle=obstacle,
-        is_behind="1" if lasting else _is_behind(first, dependencies, lacked),
+        is_behind="1" if lasting else differs,
+        differs=differs,
         random_columns=sorted(
             name for name, values in first.values.items() if values != second.values.get(name)
         ),

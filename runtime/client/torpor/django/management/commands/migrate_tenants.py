@@ -68,6 +68,9 @@ class Command(BaseCommand):
         # The template comes last, so that the old code can sign tenants up until now.
         self._say(f"Migrating {template}")
         real.migrate_database(self._order, template)
+        if self._tried:
+            # A migrated tenant may have been restored since, or forked anew from the old template.
+            self._tried -= self._tenants_where(planned.differs).difference(self._failed)
         self._migrate_tenants(planned)
         if self._tried:
             self._steps.retry()
@@ -134,17 +137,24 @@ class Command(BaseCommand):
         """Return the untried tenants that are not known to be current. This wakes none."""
         connection = connections[self._using]
         names = [name for name in list_tenants(using=self._using) if name not in self._tried]
-        # A fork has the view of its source, and needs one of its own.
-        sql = f"SELECT name FROM {identity.VIEW} WHERE NOT ({planned.is_behind})"  # noqa: S608
-        match = connection.database_of(settings.TORPOR_TENANTS)
         failed = self._steps.failed()
-        current = set[str]()
+        current = self._tenants_where(f"NOT ({planned.is_behind})") if names else ()
+        return [
+            name for name in names if name not in current or connection.database_of(name) in failed
+        ]
+
+    def _tenants_where(self, condition: str) -> set[str]:
+        """Return the tenants in which an SQL condition is known to hold."""
+        connection = connections[self._using]
+        # A fork has the view of its source, and needs one of its own.
+        sql = f"SELECT name FROM {identity.VIEW} WHERE {condition}"  # noqa: S608
+        match = connection.database_of(settings.TORPOR_TENANTS)
+        names = set[str]()
         with suppress(Refused):  # The key may not open all databases.
-            for result in connection.torpor.query_all(sql, match=match) if names else ():
+            for result in connection.torpor.query_all(sql, match=match):
                 if result.rows is not None and result.rows.rows == ((result.database,),):
-                    current.add(result.database)
-        current -= failed
-        return [name for name in names if connection.database_of(name) not in current]
+                    names.add(result.database.removeprefix(connection.database_of("")))
+        return names
 
     def _say(self, text: str) -> None:
         if self._options["verbosity"]:
