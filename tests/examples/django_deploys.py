@@ -194,6 +194,16 @@ def test_random_value_is_each_tenants_own_and_the_template_needs_a_setting(
     assert len(set(values(client, f"SELECT {column} FROM notes_note").values())) == len(FEW)
 
 
+def test_migration_may_use_the_functions_and_modules_of_the_nodes(few, client):
+    add('migrations.RunSQL("CREATE VIRTUAL TABLE near USING vec0(e float[3], chunk_size=8)")')
+    assert "no such module: vec0" in deploy()
+    assert values(client, "SELECT count(*) FROM near") == dict.fromkeys(FEW, 0)
+    check = 'models.CheckConstraint(name="word", condition=models.Q(text__regex="^[A-Z]"))'
+    add(f'{field("checked")}, migrations.AddConstraint("note", {check})')
+    assert "Migrated" not in deploy()
+    assert having(client, "checked") == FEW
+
+
 def test_key_that_cannot_push_migrates_each_tenant_but_leaves_no_stale_set(few, admin, client):
     writer = admin.create_key(scope="write").key
     add(field("d"))

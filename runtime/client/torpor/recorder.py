@@ -7,9 +7,9 @@ schema. All else that it could learn here is a *dependency*: a tenant might have
 from __future__ import annotations
 
 import dis
-import inspect
 import re
 import sqlite3
+import sys
 import time
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
@@ -65,6 +65,10 @@ def without_times(text: str) -> str:
     return _UNIX_TIME.sub(masked, _ISO_TIME.sub("<time>", text))
 
 
+def _regexp(pattern: object, value: object) -> bool | None:
+    return None if None in (pattern, value) else re.search(str(pattern), str(value)) is not None
+
+
 class Recorder(sqlite3.Connection):
     """A database that records what changes it."""
 
@@ -87,6 +91,7 @@ class Recorder(sqlite3.Connection):
         self._pure_functions = {name for (name,) in sqlite3.Cursor(self).execute(_PURE_FUNCTIONS)}
         for name in _VECTOR_FUNCTIONS:
             self.create_function(name, -1, lambda *_: b"", deterministic=True)
+        self.create_function("regexp", 2, _regexp, deterministic=True)
         self.set_authorizer(self._authorize)
 
     def depend(self, how: str) -> None:
@@ -172,7 +177,7 @@ class _Unknown:
 
     def __int__(self) -> int:
         # The operator % calls this for `%d`, as in a log message, and only a text comes of it.
-        caller = cast("Any", inspect.currentframe()).f_back
+        caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
         is_formatted = dis.opname[caller.f_code.co_code[caller.f_lasti]] == "BINARY_OP"
         return int(_PRINTED_NUMBER) if is_formatted else self.__index__()
 

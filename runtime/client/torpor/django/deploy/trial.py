@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from attrs import frozen
 from django.apps import apps
-from django.db import connections, migrations, router
+from django.db import OperationalError, connections, migrations, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.models import signals
 
@@ -47,8 +47,9 @@ _LATE_TABLES: Final = re.compile(
 _COLUMNS: Final = """
     SELECT t.name, c.name, c."notnull" AND c.dflt_value IS NULL AND NOT c.pk AND NOT c.hidden
     FROM sqlite_master AS t, pragma_table_xinfo(t.name) AS c
-    WHERE t.type = 'table' AND t.name NOT GLOB 'sqlite_*' AND c.hidden <> 1"""
-"""``hidden`` is 1 for the inner columns of a virtual table, and more for generated columns."""
+    WHERE t.type = 'table' AND t.name NOT GLOB 'sqlite_*' AND t.rootpage"""
+"""A virtual table has no root page, and its module may be missing here. Generated columns are
+``hidden``."""
 _HAS_MIGRATION: Final = "(value ->> 0, value ->> 1) IN (SELECT app, name FROM django_migrations)"
 
 
@@ -278,14 +279,29 @@ def _values(scratch: Scratch, state: _State) -> dict[str, list[str]]:
 
 
 def run(order: real.Order) -> Trial:
-    """Try ``migrate`` on two copies of the template. Raises whatever a migration raises."""
+    """Try ``migrate`` on two copies of the template. Raises whatever a migration raises, unless
+    Python's SQLite lacks a module or a function that the nodes may have, such as ``vec0``."""
     connection = connections[order.using]
     template = connection.database_of(identity.template_of(connection))
     with TemporaryDirectory() as directory:
         file = Path(directory, "template.db")
         with suppress(NoSuchDatabase):
             file.write_bytes(connection.torpor.request(calls.backup(template, None)))
-        return run_on(real.Order(order.using, order.target), file)
+        try:
+            return run_on(real.Order(order.using, order.target), file)
+        except OperationalError as error:
+            if not str(error).startswith(("no such module", "no such function")):
+                raise
+            return Trial(
+                applied=frozenset(),
+                changes_migrations=True,
+                step=None,
+                obstacle=f"Python's SQLite has {error}",
+                is_behind="1",
+                differs="0",
+                random_columns=[],
+                warnings=["no trial is possible, so random values and removed fields go unnoticed"],
+            )
 
 
 def run_on(order: real.Order, file: Path) -> Trial:
