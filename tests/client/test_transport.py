@@ -221,20 +221,23 @@ def test_connection_to_an_ip_address_needs_no_thread_of_the_event_loop(proxy: Pr
     assert isinstance(asyncio.run(send_while_all_threads_are_busy()), Answered)
 
 
-def test_shortcut_is_left_before_the_timeout_if_its_process_is_frozen() -> None:
+def test_client_leaves_its_usual_gateway_if_its_process_is_frozen(proxy: Proxy) -> None:
+    proxy.scripts = [[whole(b"hello"), whole(b"again")]]
     # The kernel accepts the connections and acknowledges the requests, but nobody reads them.
-    with socket.create_server(("127.0.0.1", 0)) as frozen, closing(Transport(None, 1)) as transport:
-        url = f"http://127.0.0.1:{frozen.getsockname()[1]}"
-        outcome = transport.send(READ, Send(url, 20, is_shortcut=True), HEADERS)
-    assert isinstance(outcome, Failed)
-    assert outcome.sent
-    assert not outcome.late
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        client = Client("app", [f"http://127.0.0.1:{frozen.getsockname()[1]}", proxy.url], "key")
+        download = calls.backup("users")
+        assert client.request(download, timeout=6) == b"hello"
+        assert client.request(download, timeout=1) == b"again"
+        client.disconnect()
 
 
-def test_slow_statement_at_a_shortcut_is_awaited_while_its_gateway_responds(proxy: Proxy) -> None:
+def test_slow_statement_is_awaited_while_its_gateway_responds(proxy: Proxy) -> None:
     proxy.scripts = [[], [whole(b"healthy")], [whole(b"healthy")]]
     with closing(Transport(None, 1)) as transport, ThreadPoolExecutor(1) as pool:
-        outcome = pool.submit(transport.send, READ, Send(proxy.url, 20, is_shortcut=True), HEADERS)
+        outcome = pool.submit(
+            transport.send, READ, Send(proxy.url, 20, has_alternative=True), HEADERS
+        )
         for _ in range(3):
             assert proxy.responded.acquire(timeout=20)
         proxy.connections[0].sendall(whole(b"hello"))

@@ -109,7 +109,7 @@ class AsyncTransport:
             was_fully_sent = await _send_request(
                 sock, request_head(call, address, headers), call, deadline
             )
-            if send.is_shortcut:
+            if send.has_alternative:
                 await self._wait_unless_frozen(sock, send.peer, deadline)
             else:
                 await _wait(sock, deadline, writing=False)

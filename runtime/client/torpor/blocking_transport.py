@@ -105,7 +105,7 @@ class Transport:
             was_fully_sent = _send_request(
                 sock, request_head(call, address, headers), call, deadline
             )
-            if send.is_shortcut:
+            if send.has_alternative:
                 self._wait_unless_frozen(sock, send.peer, deadline)
             else:
                 _wait(sock, deadline, writing=False)

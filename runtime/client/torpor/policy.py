@@ -83,8 +83,10 @@ class Send:
     timeout: float
     is_shortcut: bool = False
     """Whether the gateway is tried only because it may lead the database. If so, the transport
-    gives up sooner when it does not respond, because the usual gateway can serve the call as
+    gives up sooner when it accepts no connection, because the usual gateway can serve the call as
     well."""
+    has_alternative: bool = False
+    """Whether another gateway may respond. If so, the transport leaves this one if it is frozen."""
 
 
 @frozen
@@ -254,7 +256,12 @@ def conversation[T](
                 if now + _backoff(pause, problem) <= retry_deadline:
                     continue
             began = now
-            outcome = yield Send(peer, deadline - now, is_shortcut=peer == shortcut)
+            outcome = yield Send(
+                peer,
+                deadline - now,
+                is_shortcut=peer == shortcut,
+                has_alternative=bool(gateways.peer_set - gateways.silent - {peer}),
+            )
             assert not isinstance(outcome, Rested)
             now = outcome.now
             gateways.learn(peer, database, outcome)
