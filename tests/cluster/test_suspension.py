@@ -7,7 +7,7 @@ import itertools
 import sqlite3
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
@@ -123,6 +123,18 @@ def test_each_client_gets_the_error_blocked_until_the_block_is_lifted(
         writer.rollback()
         assert reader.execute("SELECT n + 1 FROM t").fetchall() == [(2,)]
         assert [libsql("SELECT n FROM t"), libsql("DELETE FROM t")] == ["", "BLOCKED"]
+        assert libsql("BEGIN IMMEDIATE") == ""
+        for statement in ("SELECT n FROM t", "DELETE FROM t"):
+            writer.execute("BEGIN IMMEDIATE")
+            assert writer.execute("SELECT n FROM t").fetchall() == [(1,)]
+            is_write = statement.startswith("DELETE")
+            with (
+                pytest.raises(dbapi.OperationalError, match="blocked")
+                if is_write
+                else nullcontext()
+            ):
+                writer.execute(statement)
+            writer.rollback() if is_write else writer.commit()
         export(tmp_path / "users.db")
         for write in (
             lambda: database.execute(INSERT, [3]),
