@@ -23,6 +23,7 @@ from tests.harness.chaos.history import History
 from tests.harness.chaos.mirrors import Mirrors
 from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
+from tests.harness.chaos.sums import KINDS, Sums
 from tests.harness.journal import SHOWN, Journal
 from tests.harness.machines import Machines
 from tests.harness.network import ROUTER
@@ -33,6 +34,8 @@ NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
 LOADED: Final = "stock"
 """This database also gets large writes."""
+SUMMED: Final = ("ledger", "orders", "stock")
+"""These databases always have a transaction that reads, each from another kind of client."""
 SETTINGS: Final[Settings] = {
     "database": {
         "replication_factor": REPLICAS,
@@ -146,6 +149,9 @@ class Run:
             clients.start_soon(past.note_positions, over)
             clients.start_soon(mirrors.follow, over)
             clients.start_soon(copies.follow, over)
+            for kind, name in zip(KINDS, SUMMED, strict=True):
+                sums = Sums(kind, name, machines, self._chance(kind), self.journal)
+                clients.start_soon(sums.run, over)
             replicated = partial(fully_replicated, machines, self._databases)
             injector = Injector(machines.by_number, self.journal, machines.join, replicated)
             await injector.play(schedule(self.seed, self.seconds, NODES))
@@ -187,4 +193,7 @@ class Run:
             self.journal.fail("the page cache has answered no read")
         if not self.journal.counts["writes in the cache"]:
             self.journal.fail("the page cache has run no write")
+        for kind in KINDS:
+            if not self.journal.counts[f"sums with {kind}: right"]:
+                self.journal.fail(f"no sum with {kind} has succeeded")
         self.journal.log(f"porcupine checked {len(objects)} lists and banks")
