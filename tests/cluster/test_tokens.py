@@ -12,6 +12,7 @@ from typing import Any
 import httpx
 import jwt
 import pytest
+import sqlalchemy
 import trio
 
 from runtime.cli.spawned.cluster import node_rpc
@@ -20,6 +21,7 @@ from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking
 from tests.waits import until_asleep, until_live
 from torpor import (
+    Admin,
     AsyncClient,
     Client,
     Conflict,
@@ -203,6 +205,7 @@ def test_R91_platform_api_rejects_unsupported_options_and_unauthorized_requests(
             (400, {"name": "No Name"}),
             (400, {"size_limit": "plenty"}),
             (400, {"is_schema": True}),
+            (400, {"use_tursodb": True}),
             (400, {"remote_encryption": {"encryption_key": "k"}}),
             (404, {"seed": copy | {"timestamp": "2024-01-01T00:00:00Z"}}),
             (400, {"seed": copy | {"timestamp": "2024-13-01"}}),
@@ -226,6 +229,53 @@ def test_R91_platform_api_rejects_unsupported_options_and_unauthorized_requests(
             assert (reply.status_code, [*reply.json()]) == (status, ["error"]), path
         assert send(first, first.key, "GET", "organizations/other/databases").status_code == 403
         assert admin.list() == before
+
+
+def test_R91_platform_api_takes_back_its_configuration_and_names_a_forks_parent(
+    three: list[Node],
+) -> None:
+    first = three[0]
+    options = {"name": "source", "group_id": "any", "use_tursodb": False}
+    source = platform(first, "POST", "databases", json=options).json()["database"]
+    path = "databases/source/configuration"
+    configuration = platform(first, "GET", path).json()
+    assert platform(first, "PATCH", path, json=configuration).json() == configuration
+    for change in ({"allow_attach": True}, {"allowed_ips": ["192.0.2.1"]}):
+        assert platform(first, "PATCH", path, json=change).status_code == 400
+
+    seed = {"type": "database", "name": "source"}
+    platform(first, "POST", "databases", json={"name": "branch", "seed": seed}).raise_for_status()
+    parent = {"id": source["DbId"], "name": "source"}
+    listed = platform(first, "GET", "databases").json()["databases"]
+    assert {row["Name"]: row["parent"] for row in listed} == {"branch": parent, "source": None}
+    assert platform(first, "GET", "databases/branch").json()["database"]["parent"] == parent
+    with Admin([first.gateway], first.key) as admin:
+        limited = admin.create_key(scope="admin", databases="branch").key
+    assert platform(first, "GET", "databases/branch", limited).json()["database"]["parent"] is None
+
+
+def test_pool_of_sqlalchemy_gets_a_new_token_once_its_own_has_ended(three: list[Node]) -> None:
+    node = three[0]
+    address = node.gateway.removeprefix("http://")
+    engine = sqlalchemy.create_engine(f"torpor://:unused@{address}/{node.app}/pooled?cache=off")
+    with client(node) as admin:
+        database = admin.database("pooled")
+        database.execute(TABLE)
+
+        @sqlalchemy.event.listens_for(engine, "do_connect")
+        def with_new_token(_dialect, _record, _arguments, options) -> None:
+            options["key"] = database.create_token().text
+
+        def use() -> None:
+            with engine.connect() as connection:
+                assert connection.exec_driver_sql("SELECT 1").scalar() == 1
+
+        use()
+        database.revoke_tokens()
+        with pytest.raises(sqlalchemy.exc.DBAPIError, match="revoked"):
+            use()
+        use()
+    engine.dispose()
 
 
 def test_R90_R91_changes_are_audited_without_the_token(three: list[Node]) -> None:

@@ -70,7 +70,8 @@ class DatabaseInfo(Struct, frozen=True):
     replicas on nodes that are up, and `replication_factor` is how many it should have. `health` is
     `degraded` if some are missing, and `unavailable` if most are. `max_size` is its own size limit
     in bytes, or 0 if only the setting `database.max_size` applies. `expires_at` is when a fork will
-    be dropped, in Unix seconds, or null."""
+    be dropped, in Unix seconds, or null. `parent` has the `id` and the `name` of a fork's source,
+    until that is dropped."""
 
     app: str
     name: str
@@ -89,6 +90,7 @@ class DatabaseInfo(Struct, frozen=True):
     block_writes: bool
     block_reads: bool
     delete_protection: bool
+    parent: dict[str, str] | None = None
 
 
 LIST_DATABASES: Final = Operation(

@@ -132,6 +132,8 @@ def _adapt_value(value: Any) -> Any:
 class DatabaseFeatures(SQLiteFeatures):
     can_clone_databases = True
     test_db_allows_multiple_connections = True
+    # Django decides this by the version of this process's SQLite, which may be older.
+    supports_aggregate_order_by_clause = True
     # This sets the size of bulk batches. Django 6 would use SQLite's limit of 32,766, with which a
     # batch of long texts can be too large for one request.
     max_query_params = 999  # pyright: ignore[reportAssignmentType]
