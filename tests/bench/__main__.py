@@ -25,6 +25,7 @@ from runtime.node.rqlited.binary import RqlitedMissing, find_binary
 from tests.bench import app, attacks, bucket, figures, pages, plot, scale, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
+from tests.bench.deploy import deploy
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet
@@ -146,6 +147,15 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         "--followers", type=_at_least(1), default=1_000, help="that wait (default: 1000)"
     )
     command.set_defaults(run=_fleet, shown=("databases", "followers"), beside="without")
+
+    command = commands.add_parser("deploy", help="Django's migrate_tenants on hibernating tenants")
+    command.add_argument(
+        "--tenants", type=_at_least(2), default=1_000, help="how many (default: 1000)"
+    )
+    command.add_argument(
+        "--compared", type=_at_least(1), default=10, help="that are migrated in turn (default: 10)"
+    )
+    command.set_defaults(run=_deploy, shown=("tenants", "compared"), beside="in turn")
 
     command = commands.add_parser(
         "query", help="reads and writes beside plain rqlited; overload; a flood that wakes"
@@ -419,6 +429,10 @@ async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _fleet(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await fleet(directory, given.databases, given.followers, console)
+
+
+async def _deploy(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await deploy(directory, given.tenants, given.compared, console)
 
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:

@@ -97,6 +97,14 @@ async def test_fleet_benchmark_queries_and_follows_many_databases_and_wakes_none
 
 
 @pytest.mark.real
+@pytest.mark.long
+async def test_deploy_benchmark_wakes_only_the_first_waves(tmp_path: Path) -> None:
+    code, report = await bench(tmp_path, "deploy", "--tenants", "20", "--compared", "1")
+    assert code == 0, report
+    assert report["figures"]["woken"]["value"] <= 11
+
+
+@pytest.mark.real
 @pytest.mark.slow
 @pytest.mark.long
 async def test_R63_query_benchmark_reports_its_figures_and_a_flood_wakes_once(
