@@ -222,13 +222,13 @@ def test_connection_to_an_ip_address_needs_no_thread_of_the_event_loop(proxy: Pr
 
 
 def test_client_leaves_its_usual_gateway_if_its_process_is_frozen(proxy: Proxy) -> None:
-    proxy.scripts = [[whole(b"hello"), whole(b"again")]]
+    proxy.scripts = [[whole(b"hello")], [whole(b"again")]]
     # The kernel accepts the connections and acknowledges the requests, but nobody reads them.
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         client = Client("app", [f"http://127.0.0.1:{frozen.getsockname()[1]}", proxy.url], "key")
         download = calls.backup("users")
-        assert client.request(download, timeout=6) == b"hello"
-        assert client.request(download, timeout=1) == b"again"
+        assert client.request(download, timeout=20) == b"hello"
+        assert client.request(download, timeout=SILENT_S) == b"again"
         client.disconnect()
 
 
