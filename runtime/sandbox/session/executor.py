@@ -75,6 +75,9 @@ class Executor:
         """A counter that becomes part of the text of each cached statement, so that raising it
         bypasses the cache. apsw would otherwise describe a statement's columns by the schema that
         it was first prepared with."""
+        self.settings = 0
+        """A hash of the client's pragmas, which also becomes part of that text. SQLite compiles
+        pragmas into a statement, and does not always compile it again when they change."""
         self.allows_strings = limits.double_quoted_strings
         """Whether SQLite may read a name in double quotes as a string, also in a client's text."""
         self.has_begun = False
@@ -163,7 +166,8 @@ class Executor:
             # The comment also separates clients' statements from Torpor's own in apsw's cache,
             # since those never begin with one. So a client cannot get a statement that was prepared
             # without the authorizer's checks.
-            cursor.execute(f"/*{self.schema_age}*/{sql}", statement.args or (), can_cache=cached)
+            text = f"/*{self.schema_age} {self.settings}*/{sql}"
+            cursor.execute(text, statement.args or (), can_cache=cached)
             if not self._description:
                 cursor.fetchall()
             self._check_interruption()

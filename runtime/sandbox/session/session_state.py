@@ -5,6 +5,7 @@ Several clients use a connection one after another, and none may see what anothe
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 import apsw
@@ -34,8 +35,9 @@ class SessionState:
         self._changed = changed
         self.foreign_keys = True
         """Whether foreign keys are enforced in a session that has not set the pragma."""
-        self.pragmas: dict[str, str] = {}
-        """The pragmas that the client has set, with their values."""
+        self.pragmas: Mapping[str, str] = {}
+        """The pragmas that the client has set, with their values. Only :meth:`_note_pragmas` may
+        change them."""
         self.has_irreversible_pragma = False
         self.has_own_counters = False
         """Whether the present client has written, so that SQLite's counters are its own."""
@@ -55,9 +57,9 @@ class SessionState:
         # Set defer_foreign_keys again in any case, because SQLite switches it off at each commit,
         # also at that of one of Torpor's own statements.
         if wanted != self.pragmas or "defer_foreign_keys" in wanted:
-            for name in [*self.pragmas]:
+            for name in self.pragmas:
                 self._set_pragma(name, self._defaults[name])
-            self.pragmas = {}
+            self._note_pragmas({})
             for name in pragmas.SETTINGS.intersection(wanted):
                 self._set_pragma(name, wanted[name])
             self.apply_foreign_keys()
@@ -94,8 +96,15 @@ class SessionState:
         if name not in self._defaults:
             rows = self._db.execute(f"PRAGMA {name}").fetchall()
             self._defaults[name] = str(rows[0][0]) if rows else "0"
-        self.pragmas[name] = value
+        self._note_pragmas({**self.pragmas, name: value})
         self.has_irreversible_pragma |= name in pragmas.IRREVERSIBLE
+
+    def _note_pragmas(self, values: Mapping[str, str]) -> None:
+        """Replace :attr:`pragmas`, and with them the statements that the client finds prepared. An
+        INSERT that was prepared under ``defer_foreign_keys``, for example, would fail for the next
+        client without undoing its row."""
+        self.pragmas = values
+        self._executor.settings = hash(frozenset(values.items())) if values else 0
 
     def apply_foreign_keys(self) -> None:
         """Switch foreign keys on or off, as the client's pragma or else the default says."""
@@ -107,7 +116,9 @@ class SessionState:
         """Forget ``defer_foreign_keys`` if SQLite has switched it off. It does so at each commit,
         but a statement that touches no table commits nothing."""
         if self._db.execute("PRAGMA defer_foreign_keys").fetchall() == [(0,)]:
-            del self.pragmas["defer_foreign_keys"]
+            remaining = dict(self.pragmas)
+            del remaining["defer_foreign_keys"]
+            self._note_pragmas(remaining)
 
     # Replacements for SQLite's functions of the same names. Clients use a connection one after
     # another, so SQLite's own counters would show one client's writes to the next.
