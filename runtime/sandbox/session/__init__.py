@@ -18,7 +18,7 @@ Start with ``runner``, and go on with ``connection``.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
 - ``effects``: the rows that a request has changed. ``tables``: the keys that identify rows.
 - ``row_limit``: limits the rows that an API key may change. ``revert``: undoes an earlier request.
-- ``orphans``: finds the rows that have lost their parent row in the rebuild of a table.
+- ``orphans``: finds the rows that have lost their parent row to DROP TABLE.
 - ``copies``: reads the pages that a client's local copy lacks. ``client_cache``: those that a
   client's page cache lacks.
 """

@@ -1,9 +1,11 @@
 """Tracks what a connection writes, for each request's effect, for the client's row limit, and for
-the check of a table's rebuild."""
+the checks after DROP TABLE."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 
 import apsw
@@ -25,7 +27,10 @@ from runtime.sandbox.session.errors import Aborted, Failed, failed
 from runtime.sandbox.session.executor import Executor
 from runtime.sandbox.session.orphans import Orphans, is_parent
 
-_REBUILD_ADVICE: Final = "nothing was changed: copy their parents too, or delete these rows first"
+_DROP_ADVICE: Final = (
+    "nothing was changed: delete these rows or drop their table first, or copy their parents to a "
+    "table that replaces the dropped one in the same transaction"
+)
 
 
 class _Mark(NamedTuple):
@@ -62,7 +67,7 @@ class WriteTracker:
         dropped a table that a foreign key references. It is None if the request has dropped no such
         table."""
         self._orphans_checked_at: int | None = None
-        """The file's change counter when :meth:`check_rebuilds` last passed. As long as the counter
+        """The file's change counter when :meth:`check_drops` last passed. As long as the counter
         stays the same, the tables need not be scanned again."""
 
     def restart(self) -> int:
@@ -100,8 +105,9 @@ class WriteTracker:
         apsw.Error. ``suspends_keys`` is whether foreign keys are off just for this statement."""
         if self._is_dry_run:
             self._effects.will_drop(name)
-        if suspends_keys and self._before_drop is None and is_parent(self._db, name):
-            self._before_drop = Orphans(self._db), self._file.change_counter
+        if suspends_keys and is_parent(self._db, name):
+            self._before_drop = self._before_drop or (Orphans(self._db), self._file.change_counter)
+            self._before_drop[0].will_drop_parent()
             self._orphans_checked_at = None
 
     def effect(self) -> Effect:
@@ -157,10 +163,17 @@ class WriteTracker:
             self._before_transaction = now
             row_limit.check(self.row_limit, effect)
 
-    def check_rebuilds(self) -> None:
+    def check_adoption(self, statement: Statement) -> None:
+        """Raise :class:`Aborted` if a statement would give new parents to the children of a table
+        that the request has dropped while foreign keys were on."""
+        if self._before_drop is not None:
+            with _aborting():
+                self._before_drop[0].check_adoption(statement.verb, statement.sql)
+
+    def check_drops(self) -> None:
         """Raise :class:`Aborted` if the request has dropped a referenced table while foreign keys
-        were on, as in a rebuild, and more rows lack their parent row than before. References to a
-        table that no longer exists do not count. This does nothing while a transaction is open."""
+        were on, and more rows lack their parent row than before. This does nothing while a
+        transaction is open."""
         if self._before_drop is None or self._db.in_transaction:
             return
         orphans, change_counter = self._before_drop
@@ -169,10 +182,17 @@ class WriteTracker:
             return
         if self._orphans_checked_at == self._file.change_counter:
             return
-        try:
-            orphans.check(_REBUILD_ADVICE, self._effects.dropped_tables())
-        except apsw.Error as error:
-            raise Aborted(*astuple(failed(error).failure)) from None
-        except Failed as error:
-            raise Aborted(*astuple(error.failure)) from None
+        with _aborting():
+            orphans.check(_DROP_ADVICE)
         self._orphans_checked_at = self._file.change_counter
+
+
+@contextmanager
+def _aborting() -> Generator[None]:
+    """Turn any error into :class:`Aborted`, since SQLite may have committed the drop already."""
+    try:
+        yield
+    except apsw.Error as error:
+        raise Aborted(*astuple(failed(error).failure)) from None
+    except Failed as error:
+        raise Aborted(*astuple(error.failure)) from None

@@ -43,6 +43,8 @@ ROWS = """INSERT INTO users VALUES (1, 'a@x'), (2, 'b@x');
 MIGRATED_ORDERS = [(10, 1, 6), (11, 2, 7)]
 TABLES = """CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
     CREATE TABLE orders (id INTEGER PRIMARY KEY, user_id REFERENCES users ON DELETE CASCADE, cents)"""
+NEW_USERS = """DROP TABLE IF EXISTS main.users; CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT);
+    INSERT INTO users (email) VALUES ('c@x'), ('d@x')"""
 
 
 @pytest.fixture
@@ -259,6 +261,7 @@ def test_failed_migration_names_the_offending_row_and_changes_nothing(
     [
         ("DELETE FROM users WHERE id = 2", "the row (id = 11) of orders has no parent in users"),
         ("DROP TABLE users", "the row (id = 10) of orders has no parent in users (2 in all"),
+        (NEW_USERS, "of orders has no parent in users (2 in all; a new row could adopt them"),
         ("CREATE TABLE t (e REFERENCES users (email))", "foreign key mismatch"),
         ("UPDATE orders SET id = 11", "orders.id, in the row (id = 10)"),
         ("INSERT OR ROLLBACK INTO users VALUES (1, '')", "UNIQUE constraint failed: users.id"),
@@ -274,6 +277,21 @@ def test_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: 
     plan = numbered(f"{TABLES}; {ROWS}", f"CREATE TABLE early (x); COMMIT; {sql}")
     ran(file, plan, 1)
     assert said in rejected(file, plan)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        f"PRAGMA foreign_keys = OFF; {NEW_USERS}",
+        f"DELETE FROM orders; {NEW_USERS}",
+        # A dump has its tables in any order.
+        "CREATE TABLE a (b REFERENCES b); INSERT INTO a VALUES (1); DROP TABLE IF EXISTS b; "
+        "CREATE TABLE b (id INTEGER PRIMARY KEY); INSERT INTO b VALUES (1)",
+    ],
+)
+def test_a_migration_may_insert_parents_after_a_drop(sql: str, file: Path) -> None:
+    ran(file, numbered(f"{TABLES}; {ROWS}", sql), 2)
+    assert rows(file, "PRAGMA foreign_key_check") == []
 
 
 @pytest.mark.parametrize(
