@@ -163,12 +163,15 @@ def test_drop_that_leaves_children_says_how_to_go_on(
     "script",
     [
         f"{REPLACE_USERS}; {SIGN_UP}",
+        f"{';'.join(REBUILD)}; INSERT INTO users DEFAULT VALUES; {REPLACE_USERS}; {SIGN_UP}",
         f"BEGIN; {REPLACE_USERS}; {SIGN_UP}; COMMIT",
         f"{REPLACE_USERS}; REPLACE INTO main.[USERS] VALUES (1, 'Eve'), (2, 'Mal')",
         f"{REPLACE_USERS}; ALTER TABLE users RENAME TO u; {SIGN_UP.replace('users', 'u')}",
         f"{LOSSY}; INSERT INTO users DEFAULT VALUES",
-        f"BEGIN; {REPLACE_USERS}; SAVEPOINT s; DELETE FROM posts; {SIGN_UP}; ROLLBACK TO s; "
-        f"{SIGN_UP}; COMMIT",
+        (
+            f"BEGIN; {REPLACE_USERS}; SAVEPOINT s; DELETE FROM posts; {SIGN_UP}; ROLLBACK TO s; "
+            f"{SIGN_UP}; COMMIT"
+        ),
     ],
 )
 def test_new_rows_do_not_adopt_the_children_before_the_commit(
@@ -185,8 +188,10 @@ def test_new_rows_do_not_adopt_the_children_before_the_commit(
         f"PRAGMA foreign_keys = OFF; {REPLACE_USERS}; {SIGN_UP}",
         f"{REPLACE_USERS}; DROP TABLE posts; {SIGN_UP}",
         f"{';'.join(REBUILD)}; INSERT INTO users DEFAULT VALUES",
-        f"CREATE TABLE log (a); {REPLACE_USERS}; INSERT INTO log VALUES (1); DELETE FROM posts; "
-        f"{SIGN_UP}",
+        (
+            f"CREATE TABLE log (a); {REPLACE_USERS}; INSERT INTO log VALUES (1); DELETE FROM posts; "
+            f"{SIGN_UP}"
+        ),
     ],
 )
 def test_rows_may_be_inserted_after_a_drop(sandbox: Sandbox, script: str) -> None:

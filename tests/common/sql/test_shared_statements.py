@@ -14,6 +14,8 @@ import apsw
 import pytest
 
 from runtime.sandbox.session import pragmas
+from runtime.sandbox.session.errors import failed
+from runtime.sandbox.session.executor import Executor
 from tests.common.sql.database import plain
 from tests.common.sql.sandbox_client import Client, SharedSandbox
 from torpor.cached_file import PAGE, CachedFile
@@ -53,46 +55,56 @@ def by_sqlite(connection: Any, sql: str) -> list[tuple[Any, ...]] | str:
     try:
         return connection.execute(sql).fetchall()
     except apsw.Error as error:
-        codes: Any = apsw.mapping_result_codes | apsw.mapping_extended_result_codes
-        return codes[getattr(error, "extendedresult")]
+        return failed(error).failure.code
 
 
-def turn(chance: random.Random, names: list[str], texts: list[str]) -> list[str]:
-    """Return what one client runs before the next has its turn."""
-
-    def pragma() -> str:
-        return f"PRAGMA {chance.choice(names)} = {chance.choice('011')}"
-
-    before = [pragma()] if chance.random() < 0.2 else []
-    body = chance.choices(texts, k=chance.randint(1, 3))
-    if chance.random() < 0.3:
-        return [*before, *body, COUNTS]
+def turn(chance: random.Random, names: list[str]) -> list[str]:
+    """Return what one client runs before the next has its turn. It may set one of ``names``."""
+    statements = [*chance.sample(STATEMENTS, 7), COUNTS]
+    if chance.random() < 0.8:
+        # A deferred violation keeps the transaction open after COMMIT.
+        statements = ["BEGIN", *statements, chance.choice(["COMMIT", "ROLLBACK"]), "ROLLBACK"]
     if chance.random() < 0.4:
-        body.insert(chance.randrange(len(body)), pragma())
-    return [*before, "BEGIN", *body, COUNTS, chance.choice(["COMMIT", "ROLLBACK"]), "ROLLBACK"]
+        pragma = f"PRAGMA {chance.choice(names)} = {chance.choice('011')}"
+        statements.insert(chance.randrange(3), pragma)
+    return statements
 
 
+def first_difference(name: str, others: int, directory: Path) -> str | None:
+    """Let three clients set the pragma ``name`` and so many ``others``, and return the first
+    statement whose result is not SQLite's."""
+    chance = random.Random(f"{name} {others}")
+    names = [name, *chance.sample(sorted(pragmas.SETTINGS - pragmas.IRREVERSIBLE), others)]
+    with ExitStack() as stack:
+        shared = stack.enter_context(closing(SharedSandbox(directory / f"{others}", SCHEMA)))
+        file = str(directory / f"{others}.plain")
+        clients = [(Client(shared), stack.enter_context(closing(plain(file)))) for _ in range(3)]
+        for _, sqlite in clients:
+            sqlite.execute("PRAGMA synchronous = OFF")
+        clients[0][1].execute(SCHEMA)
+        for client, sqlite in chance.choices(clients, k=40):
+            for sql in turn(chance, names):
+                if (actual := client.run(sql)) != (expected := by_sqlite(sqlite, sql)):
+                    return f"{sql}: {actual}, not {expected}"
+    return None
+
+
+# With many pragmas, each change of clients has SQLite prepare everything again, which hides a fault.
 @pytest.mark.slow
+@pytest.mark.parametrize("others", [0, 3])
 @pytest.mark.parametrize("name", sorted(pragmas.SETTINGS))
 def test_clients_that_share_a_sandbox_get_the_results_of_their_own_connections(
-    name: str, tmp_path: Path
+    name: str, others: int, tmp_path: Path
 ) -> None:
-    for seed in range(3):
-        chance = random.Random(f"{name} {seed}")
-        # With many pragmas, each change of clients would have SQLite prepare everything again.
-        names = [name, *chance.sample(sorted(pragmas.SETTINGS - pragmas.IRREVERSIBLE), seed)]
-        with ExitStack() as stack:
-            shared = stack.enter_context(closing(SharedSandbox(tmp_path / f"{seed}", SCHEMA)))
-            file = str(tmp_path / f"{seed}.plain")
-            clients = [(Client(shared), stack.enter_context(closing(plain(file)))) for _ in "abc"]
-            for _, sqlite in clients:
-                sqlite.execute("PRAGMA synchronous = OFF")
-            clients[0][1].execute(SCHEMA)
-            for _ in range(25):
-                client, sqlite = chance.choice(clients)
-                texts = [STATEMENTS[0], *chance.sample(STATEMENTS, 3)]
-                for sql in turn(chance, names, texts):
-                    assert client.run(sql) == by_sqlite(sqlite, sql), (seed, sql)
+    assert first_difference(name, others, tmp_path) is None
+
+
+def test_without_the_key_a_statement_serves_clients_with_other_pragmas(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    constant = property(lambda _: 0, lambda *_: None)
+    monkeypatch.setattr(Executor, "settings", constant, raising=False)
+    assert first_difference("defer_foreign_keys", 0, tmp_path) is not None
 
 
 def test_row_that_violates_a_foreign_key_is_undone_after_another_client_has_deferred_it(

@@ -285,8 +285,10 @@ def test_a_migration_that_fails_late_changes_nothing(sql: str, said: str, file: 
         f"PRAGMA foreign_keys = OFF; {NEW_USERS}",
         f"DELETE FROM orders; {NEW_USERS}",
         # A dump has its tables in any order.
-        "CREATE TABLE a (b REFERENCES b); INSERT INTO a VALUES (1); DROP TABLE IF EXISTS b; "
-        "CREATE TABLE b (id INTEGER PRIMARY KEY); INSERT INTO b VALUES (1)",
+        (
+            "CREATE TABLE a (b REFERENCES b); INSERT INTO a VALUES (1); DROP TABLE IF EXISTS b; "
+            "CREATE TABLE b (id INTEGER PRIMARY KEY); INSERT INTO b VALUES (1)"
+        ),
     ],
 )
 def test_a_migration_may_insert_parents_after_a_drop(sql: str, file: Path) -> None:

@@ -480,7 +480,7 @@ SHOP = (
     "ALTER TABLE copied DROP COLUMN euros",
     "VACUUM",
     "DROP TRIGGER gone",
-    "DROP TABLE people",
+    "DROP TABLE orders",
 )
 AFTERWARDS = (
     "INSERT INTO customers (name) VALUES ('Linus')",
@@ -503,9 +503,8 @@ def dump(query: Callable[[str], Any]) -> list[Any]:
 
 def plain_dump(*statements: str) -> list[Any]:
     with closing(sqlite3.connect(":memory:")) as database:
+        database.execute("PRAGMA foreign_keys = ON")
         for sql in statements:
-            # In Torpor, DROP TABLE runs as if foreign keys were off (specs/reference/sql.md).
-            database.execute(f"PRAGMA foreign_keys = {int(not sql.startswith('DROP TABLE'))}")
             database.executescript(sql)
         return dump(lambda sql: database.execute(sql).fetchall())
 
