@@ -15,8 +15,8 @@ import libsql
 import pytest
 
 from runtime.common.sql import lexer
-from runtime.common.sql.messages import Form, Request, Statement
-from tests.common.pages.replica import Sandbox, replica_with_sandbox, rows_of
+from runtime.common.sql.messages import Form, Request, SandboxJob, Statement
+from tests.common.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
 from tests.common.sql import hrana
 from tests.common.sql.database import Database, Problem, Session, plain
 from tests.common.sql.sandbox_client import Client, SharedSandbox
@@ -197,6 +197,19 @@ def test_new_rows_do_not_adopt_the_children_before_the_commit(
 def test_rows_may_be_inserted_after_a_drop(sandbox: Sandbox, script: str) -> None:
     write(sandbox, family())
     assert write(sandbox, script) == ""
+
+
+@pytest.mark.parametrize("session", ["", "open"])
+@pytest.mark.parametrize("script", ["DROP TABLE users", REPLACE_USERS])
+def test_only_a_lone_drop_of_a_libsql_client_may_leave_children(
+    tmp_path: Path, script: str, session: Any
+) -> None:
+    with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
+        write(sandbox, family())
+        call = request(*script.split(";"))
+        call.form = Form(hrana=True)
+        reply = sandbox.run(SandboxJob("", [call], replica.writer_state, session=session))
+        assert (reply.changes is None) == (script == REPLACE_USERS)
 
 
 def test_session_cannot_drop_a_parent_outside_a_transaction(tmp_path: Path) -> None:

@@ -264,6 +264,7 @@ def test_failed_migration_names_the_offending_row_and_changes_nothing(
         (NEW_USERS, "of orders has no parent in users (2 in all; a new row could adopt them"),
         ("CREATE TABLE t (e REFERENCES users (email))", "foreign key mismatch"),
         ("UPDATE orders SET id = 11", "orders.id, in the row (id = 10)"),
+        ("UPDATE OR ABORT main.orders SET id = 11", "orders.id, in the row (id = 10)"),
         ("INSERT OR ROLLBACK INTO users VALUES (1, '')", "UNIQUE constraint failed: users.id"),
         ("INSERT OR FAIL INTO users VALUES (5, ''), (1, '')", "UNIQUE constraint failed"),
         (
