@@ -360,11 +360,21 @@ def _alembic_keeps_child_rows(world: World) -> None:
         connection.exec_driver_sql("INSERT INTO p (id) VALUES (1), (2)")
         connection.exec_driver_sql("INSERT INTO c VALUES (1), (2)")
         connection.exec_driver_sql("INSERT INTO r VALUES (1)")
-    for level, column in (("SERIALIZABLE", "a"), ("AUTOCOMMIT", "b")):
-        with it.execution_options(isolation_level=level).begin() as connection:
-            connection.exec_driver_sql("UPDATE p SET b = 'a data migration'")
-            with Operations(MigrationContext.configure(connection)).batch_alter_table("p") as batch:
-                batch.drop_column(column)
+
+    def drop_column(connection: Any, column: str) -> None:
+        with Operations(MigrationContext.configure(connection)).batch_alter_table("p") as batch:
+            batch.drop_column(column)
+
+    with it.begin() as connection:
+        connection.exec_driver_sql("UPDATE p SET b = 'a data migration'")
+        drop_column(connection, "a")
+    with it.execution_options(isolation_level="AUTOCOMMIT").begin() as connection:
+        # The DROP commits by itself here, so the rebuild needs the pragma, as it does in SQLite.
+        with pytest.raises(exc.IntegrityError, match="has no parent"):
+            drop_column(connection, "b")
+        connection.exec_driver_sql("PRAGMA foreign_keys = OFF")
+        drop_column(connection, "b")
+        connection.exec_driver_sql("PRAGMA foreign_keys = ON")
     with it.begin() as connection:
         assert connection.exec_driver_sql("SELECT * FROM p").all() == [(1,), (2,)]
         assert connection.exec_driver_sql("SELECT * FROM c").all() == [(1,), (2,)]
