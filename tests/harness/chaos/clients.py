@@ -191,7 +191,7 @@ class Database:
     async def _client(self, client: int, until: float, *, writes: bool = True) -> bool:
         """One operation after the other, at least one. Returns whether the last one succeeded."""
         reads = [self._read, self._balances, self._read_cached, self._read_cached]
-        changes = [self._append, self._transfer, self._decide, self._decide_cached]
+        changes = [self._append, self.transfer, self._decide, self._decide_cached]
         operations = [*changes, *reads] if writes else reads
         while True:
             operation = self.chance.choice(operations)
@@ -220,7 +220,7 @@ class Database:
 
         return await self._sent("append", f"{self.name}, list {number}", client, write, send)
 
-    async def _transfer(self, client: int) -> bool:
+    async def transfer(self, client: int) -> bool:
         write = self._move()
 
         async def send(database: AsyncDatabase, key: bool) -> Write:

@@ -18,7 +18,7 @@ from attrs import frozen
 from django.conf import settings
 from django.db import ConnectionHandler, connections, transaction
 
-from tests.harness.chaos.clients import PAUSE, TIMEOUT
+from tests.harness.chaos.clients import CLIENTS, PAUSE, TIMEOUT, Database
 from tests.harness.chaos.history import ACCOUNTS
 from tests.harness.journal import Journal
 from tests.harness.machines import Machines
@@ -26,7 +26,7 @@ from tests.launcher import APP
 from torpor import dbapi
 
 THINKING: Final = 1.5
-"""The longest pause between two reads, in seconds. Faults and transfers have to fall in between."""
+"""The longest pause between two reads, in seconds. Faults have to fall in between."""
 
 type Read = Callable[[str], int]
 
@@ -40,8 +40,6 @@ def _dbapi(address: str, key: str) -> Generator[Read]:
 
 @contextmanager
 def _django(address: str, key: str) -> Generator[Read]:
-    if not settings.configured:
-        settings.configure()
     options = {"ENGINE": "torpor.django", "NAME": f"torpor://{address}", "PASSWORD": key}
     connections["default"] = connection = ConnectionHandler({"default": options})["default"]
     with closing(connection), transaction.atomic():
@@ -61,12 +59,15 @@ KINDS: Final = {"the DB-API": _dbapi, "Django": _django, "SQLAlchemy": _sqlalche
 @frozen
 class Sums:
     kind: str
-    database: str
+    database: Database
     machines: Machines
     chance: random.Random
     journal: Journal
 
     async def run(self, over: trio.Event) -> None:
+        if not settings.configured:
+            settings.configure()
+            django.setup()
         while not over.is_set():
             try:
                 total = await trio.to_thread.run_sync(self._sum, self._address())
@@ -76,19 +77,20 @@ class Sums:
                 continue
             self.journal.counts[f"sums with {self.kind}: {'wrong' if total else 'right'}"] += 1
             if total:
-                self.journal.fail(f"{self.database}: a sum with {self.kind} has read two states")
+                self.journal.fail(f"{self.database.name}: a sum with {self.kind} has read two states")
 
     def _address(self) -> str:
         urls = [urlsplit(machine.gateway) for machine in self.machines.present]
         first, *others = self.chance.sample(urls, len(urls))
         options = [f"peer={url.netloc}" for url in others]
         options += [f"timeout={TIMEOUT:g}", *self.chance.choice([[], ["cache=off"]])]
-        return f"{first.netloc}/{APP}/{self.database}?{'&'.join(options)}"
+        return f"{first.netloc}/{APP}/{self.database.name}?{'&'.join(options)}"
 
     def _sum(self, address: str) -> int:
         total = 0
         with KINDS[self.kind](address, self.machines.present[0].node.key) as read:
             for account in range(1, ACCOUNTS + 1):
                 total += read(f"SELECT amount FROM accounts WHERE id = {account}")
+                trio.from_thread.run(self.database.transfer, CLIENTS)
                 time.sleep(self.chance.uniform(0, THINKING))
         return total

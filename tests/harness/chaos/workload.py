@@ -34,8 +34,8 @@ NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
 LOADED: Final = "stock"
 """This database also gets large writes."""
-SUMMED: Final = ("ledger", "orders", "stock")
-"""These databases always have a transaction that reads, each from another kind of client."""
+SUMMED: Final = ("ledger", "ledger", "stock")
+"""The database that each kind of client sums. These seldom hibernate, so others are left out."""
 SETTINGS: Final[Settings] = {
     "database": {
         "replication_factor": REPLICAS,
@@ -150,7 +150,8 @@ class Run:
             clients.start_soon(mirrors.follow, over)
             clients.start_soon(copies.follow, over)
             for kind, name in zip(KINDS, SUMMED, strict=True):
-                sums = Sums(kind, name, machines, self._chance(kind), self.journal)
+                (database,) = (summed for summed in self._databases if summed.name == name)
+                sums = Sums(kind, database, machines, self._chance(kind), self.journal)
                 clients.start_soon(sums.run, over)
             replicated = partial(fully_replicated, machines, self._databases)
             injector = Injector(machines.by_number, self.journal, machines.join, replicated)
