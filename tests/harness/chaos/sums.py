@@ -18,14 +18,16 @@ from attrs import frozen
 from django.conf import settings
 from django.db import ConnectionHandler, connections, transaction
 
-from tests.harness.chaos.clients import CLIENTS, PAUSE, TIMEOUT, Database
+from tests.harness.chaos.clients import CLIENTS, PAUSE, Database
 from tests.harness.chaos.history import ACCOUNTS
 from tests.harness.journal import Journal
 from tests.harness.machines import Machines
 from tests.launcher import APP
 from torpor import dbapi
 
-THINKING: Final = 1.5
+READERS: Final = 4
+"""The transactions that each kind of client has open at once."""
+THINKING: Final = 4.0
 """The longest pause between two reads, in seconds. Faults have to fall in between."""
 
 type Read = Callable[[str], int]
@@ -68,6 +70,11 @@ class Sums:
         if not settings.configured:
             settings.configure()
             django.setup()
+        async with trio.open_nursery() as nursery:
+            for _ in range(READERS):
+                nursery.start_soon(self._keep_summing, over)
+
+    async def _keep_summing(self, over: trio.Event) -> None:
         while not over.is_set():
             try:
                 total = await trio.to_thread.run_sync(self._sum, self._address())
@@ -83,7 +90,7 @@ class Sums:
         urls = [urlsplit(machine.gateway) for machine in self.machines.present]
         first, *others = self.chance.sample(urls, len(urls))
         options = [f"peer={url.netloc}" for url in others]
-        options += [f"timeout={TIMEOUT:g}", *self.chance.choice([[], ["cache=off"]])]
+        options += self.chance.choice([[], ["cache=off"]])
         return f"{first.netloc}/{APP}/{self.database.name}?{'&'.join(options)}"
 
     def _sum(self, address: str) -> int:
