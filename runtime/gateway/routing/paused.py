@@ -9,6 +9,8 @@ If the database has changed meanwhile, the statements are replayed. If a result 
 a conflict, and a read gets its snapshot from the history. Where neither is possible, the
 transaction is reported as gone, like an expired session. The DB-API then repeats its reads itself.
 
+A session also gives its client such a token, with which a transaction outlives that session.
+
 See ``specs/design/writes.md#transactions-on-a-hibernating-database``.
 """
 
@@ -123,9 +125,14 @@ def _with_token(outcome: Outcome, request: Request) -> Outcome:
     assert request.step is not None
     outcome.nonce = outcome.nonce or request.step.nonce
     if outcome.paused is not None and not request.step.close:
-        outcome.session = PREFIX + base64.urlsafe_b64encode(encode(outcome.paused)).decode()
+        outcome.session = token_of(outcome.paused)
         outcome.in_transaction = True
     return outcome
+
+
+def token_of(paused: Paused) -> str:
+    """Return the session token of a paused transaction."""
+    return PREFIX + base64.urlsafe_b64encode(encode(paused)).decode()
 
 
 def _paused_of(call: Call, token: str) -> Paused:
