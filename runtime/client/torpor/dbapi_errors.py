@@ -86,6 +86,14 @@ _BY_CODE: Final[dict[str, type[Error]]] = {
     "CORRUPT": DatabaseError,
 }
 """The classes that sqlite3 raises, by primary result code. All others are operational errors."""
+SKIP_LOCKED: Final = (
+    "skip_locked is not supported, because the write lock covers the whole database: leave it out "
+    "to wait for the lock, or use nowait"
+)
+_HOW_TO_WAIT: Final = (
+    "; to wait for other writers instead, make the first read with_for_update() or "
+    "select_for_update(), or add transaction_mode=immediate to the URL"
+)
 
 
 def translated(error: TorporError) -> Error:
@@ -105,7 +113,8 @@ def translated(error: TorporError) -> Error:
             primary = (code or "").removeprefix("SQLITE_").partition("_")[0]
             kind = _BY_CODE.get(primary, OperationalError)
     # An error of SQLite keeps its exact message, because programs compare that text.
-    exception = kind(error.detail if error.type == "sql-error" else str(error))
+    message = error.detail if error.type == "sql-error" else str(error)
+    exception = kind(message + _HOW_TO_WAIT if error.code == "SQLITE_BUSY_SNAPSHOT" else message)
     exception.problem = error.problem
     exception.sqlite_errorname = code
     exception.sqlite_errorcode = getattr(sqlite3, code or "", None)

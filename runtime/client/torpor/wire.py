@@ -111,6 +111,8 @@ def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> b
         head += f"idempotency-key: {call.idempotency_key}\r\n"
     if call.step_id is not None:
         head += f"x-torpor-step-id: {call.step_id}\r\n"
+    if call.lock is not None:
+        head += f"x-torpor-lock: {call.lock}\r\n"
     if call.cache is not None:
         head += f"x-torpor-cache: {orjson.dumps(call.cache).decode()}\r\n"
     if call.never_creates:

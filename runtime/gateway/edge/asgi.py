@@ -78,6 +78,7 @@ _ALLOWED_HEADERS: Final = (
     "X-Torpor-Blocks",
     "X-Torpor-Create",
     "X-Torpor-Database-Id",
+    "X-Torpor-Lock",
     "X-Torpor-Schema",
     "X-Torpor-Step-Id",
     "Content-Type",

@@ -1,8 +1,8 @@
 """Connects Django's backend for SQLite with our DB-API module.
 
 Outside of ``atomic`` each statement commits by itself. Inside, a write raises ``OperationalError``
-if what the block has read is no longer true, and the block has to be run again. With the option
-``"transaction_mode": "IMMEDIATE"``, blocks wait for each other instead.
+if what the block has read is no longer true, and the block has to be run again. If its first read is
+``select_for_update``, or with the option ``"transaction_mode": "IMMEDIATE"``, it waits instead.
 """
 
 # Django carries no annotations.

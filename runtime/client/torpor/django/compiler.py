@@ -1,5 +1,5 @@
 """Django's SQL compilers. They emit the SQL of ``patterns`` in place of the functions that Django
-implements in Python."""
+implements in Python, and take the write lock for ``select_for_update``."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
@@ -9,9 +9,11 @@ from __future__ import annotations
 from typing import Any
 
 from django.core.exceptions import FieldError
+from django.db import NotSupportedError
 from django.db.models.expressions import CombinedExpression, DurationExpression, Func
 from django.db.models.sql import compiler
 
+from torpor.dbapi_errors import SKIP_LOCKED
 from torpor.django import patterns
 from torpor.django.patterns import Expression, fill
 
@@ -38,6 +40,19 @@ def _yields_date(node: Any) -> bool:
 
 
 class SQLCompiler(compiler.SQLCompiler):
+    def execute_sql(self, *args: Any, **options: Any) -> Any:
+        if not self.query.select_for_update:
+            return super().execute_sql(*args, **options)
+        if self.query.select_for_update_skip_locked:
+            raise NotSupportedError(SKIP_LOCKED)
+        with self.connection.execute_wrapper(self._with_lock):
+            return super().execute_sql(*args, **options)
+
+    def _with_lock(self, execute: Any, sql: str, params: Any, many: bool, context: Any) -> Any:
+        nowait = self.query.select_for_update_nowait
+        context["cursor"].cursor.for_update = "nowait" if nowait else "wait"
+        return execute(sql, params, many, context)
+
     def compile(self, node: Any) -> Any:
         if isinstance(node, Func) and node.function in patterns.FUNCTIONS:
             pattern = patterns.FUNCTIONS[node.function]
