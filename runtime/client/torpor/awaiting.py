@@ -16,7 +16,7 @@ from os import PathLike
 from types import TracebackType
 from typing import Literal, Self
 
-from torpor import calls, changes
+from torpor import calls, changes, keep_alive
 from torpor.awaiting_io import (
     AsyncSessionLock,
     can_clean_up,
@@ -68,14 +68,16 @@ async def drive[T](client: AsyncClient, session: Session, exchange: Exchange[T])
                 call = exchange.send(result)
     except StopIteration as end:
         return end.value
+    finally:
+        keep_alive.watch(session, client._gateways, client._headers, client._tls)  # pyright: ignore[reportPrivateUsage]
 
 
 class AsyncTransaction:
     """An interactive, serializable transaction, from :meth:`AsyncDatabase.begin`.
 
     It begins on the server with its first statement. An ``async with`` block commits it at the end,
-    and rolls it back after an exception. The server rolls back a transaction that stays idle for
-    too long.
+    and rolls it back after an exception. It keeps the write lock for the server's
+    ``gateway.transaction_timeout``, however long the program takes between its statements.
     """
 
     def __init__(self, client: AsyncClient, session: TransactionSession) -> None:
@@ -917,7 +919,8 @@ class AsyncClient:
         self.app = app
         self._gateways = Gateways(peers)
         self._headers = client_headers(app, key, schema, ignore_blocks=ignore_blocks)
-        self._transport = AsyncTransport(tls or default_tls(peers), connections)
+        self._tls = tls or default_tls(peers)
+        self._transport = AsyncTransport(self._tls, connections)
         self.timeout = timeout
         self._retry_timeout = retry_timeout
 

@@ -15,7 +15,7 @@ from os import PathLike
 from types import TracebackType
 from typing import Literal, Self
 
-from torpor import calls, changes
+from torpor import calls, changes, keep_alive
 from torpor.blocking_io import (
     SessionLock,
     can_clean_up,
@@ -67,14 +67,16 @@ def drive[T](client: Client, session: Session, exchange: Exchange[T]) -> T:
                 call = exchange.send(result)
     except StopIteration as end:
         return end.value
+    finally:
+        keep_alive.watch(session, client._gateways, client._headers, client._tls)  # pyright: ignore[reportPrivateUsage]
 
 
 class Transaction:
     """An interactive, serializable transaction, from :meth:`Database.begin`.
 
     It begins on the server with its first statement. A ``with`` block commits it at the end,
-    and rolls it back after an exception. The server rolls back a transaction that stays idle for
-    too long.
+    and rolls it back after an exception. It keeps the write lock for the server's
+    ``gateway.transaction_timeout``, however long the program takes between its statements.
     """
 
     def __init__(self, client: Client, session: TransactionSession) -> None:
@@ -905,7 +907,8 @@ class Client:
         self.app = app
         self._gateways = Gateways(peers)
         self._headers = client_headers(app, key, schema, ignore_blocks=ignore_blocks)
-        self._transport = Transport(tls or default_tls(peers), connections)
+        self._tls = tls or default_tls(peers)
+        self._transport = Transport(self._tls, connections)
         self.timeout = timeout
         self._retry_timeout = retry_timeout
 
