@@ -12,7 +12,7 @@ from typing import Any
 import django
 import pytest
 from django.conf import settings
-from django.db import NotSupportedError, OperationalError, models, transaction
+from django.db import InternalError, NotSupportedError, OperationalError, models, transaction
 
 from tests.client.faults import Network
 from torpor import dbapi
@@ -30,6 +30,9 @@ def main(address: str) -> None:
         class Meta:
             app_label = "locks"
             db_table = "counter"
+
+        def __str__(self) -> str:
+            return str(self.n)
 
     counters: Any = Counter.objects
 
@@ -55,6 +58,18 @@ def main(address: str) -> None:
         with pytest.raises(OperationalError, match="locked"), transaction.atomic():
             counters.select_for_update(nowait=True).get()
         assert time.monotonic() - began < 2
+
+    Network.loses_commits = True
+    with pytest.raises(InternalError), transaction.atomic():
+        counters.update(n=0)
+    Network.loses_commits = False
+    for _ in range(2):
+        with pytest.raises(InternalError):
+            transaction.commit()
+    with transaction.atomic():
+        counters.update(n=models.F("n") + 1)
+    transaction.commit()
+    assert counters.get().n == 241
 
 
 if __name__ == "__main__":

@@ -16,8 +16,9 @@ from typing import Any
 from unittest.mock import Mock, patch
 
 import torpor
-from torpor import Client, TorporError, dbapi, page_cache
+from torpor import Client, MayHaveCommitted, TorporError, dbapi, page_cache
 from torpor.calls import Call, session_step
+from torpor.errors import Problem
 
 PACKAGE = str(Path(torpor.__file__).parent)
 _TESTS = str(Path(__file__).parent)
@@ -28,9 +29,13 @@ class Network(Client):
 
     lose: TorporError | None = None
     """Raised in place of the next answer."""
+    loses_commits = False
+    """Whether each COMMIT is lost on its way to the gateway."""
     _last: Any = None
 
     def request(self, call: Call[Any], timeout: float | None = None) -> Any:
+        if self.loses_commits and b'"COMMIT"' in call.body:
+            raise MayHaveCommitted(Problem("broken", "", may_have_committed=True))
         answer = super().request(call, timeout)
         self._last = answer
         error, self.lose = self.lose, None

@@ -48,11 +48,11 @@ def waits(address: str) -> None:
 def blocks_its_event_loop(address: str) -> None:
     async def story() -> None:
         dsn = parse_dsn(address)
-        async with AsyncClient(dsn.app, dsn.peers, dsn.key, connections=1) as client:
-            async with client.database(dsn.database).begin() as transaction:
-                await transaction.execute(WRITE)
-                print(flush=True)
-                sys.stdin.read()
+        client = AsyncClient(dsn.app, dsn.peers, dsn.key)
+        async with client, client.database(dsn.database).begin() as transaction:
+            await transaction.execute(WRITE)
+            print(flush=True)
+            sys.stdin.read()
 
     asyncio.run(story())
 

@@ -77,7 +77,7 @@ def test_tasks_neither_fail_nor_lose_an_update(three: list[Node], engine: Engine
 
 
 @pytest.mark.usefixtures("engine")
-def test_django_waits_for_the_lock(three: list[Node]) -> None:
+def test_django_waits_for_the_lock_and_reports_no_lost_commit_as_done(three: list[Node]) -> None:
     program = [sys.executable, "-m", "tests.client.django_locks", address(three[0])]
     subprocess.run(program, check=True, cwd=Path(__file__).parents[2])
 

@@ -106,6 +106,7 @@ async def test_program_that_waits_for_itself_fails_and_a_forgotten_lock_ends(
             began = time.monotonic()
             with pytest.raises(dbapi.OperationalError, match="database is locked"):
                 second.execute(WAITER)
+            second.rollback()
             assert second.execute(WAITER).fetchone() == ("holder waiter",)
             assert HOLDING_S + 1 < time.monotonic() - began < 3 + LOST_WITHIN_S
             with pytest.raises(dbapi.OperationalError, match="others waited"):

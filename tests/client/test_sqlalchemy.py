@@ -36,7 +36,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 from sqlalchemy.orm.exc import FlushError
 
-from tests.client.faults import counted_steps
+from tests.client.faults import Network, counted_steps
 from tests.gateway.gateway_world import World
 from torpor.sqlalchemy import TorporDialect
 
@@ -351,6 +351,27 @@ def _a_transaction_ends_where_sqlalchemy_thinks_it_does(world: World) -> None:
     it.dispose()
 
 
+def _no_commit_returns_after_an_unknown_outcome(world: World) -> None:
+    network = Network("one", [world.address], world.keys["one"])
+    it = engine(world, pool_size=1, connect_args={"client_factory": lambda *_, **__: network})
+    for number, opened in enumerate((it.connect, lambda: Session(it))):
+        with opened() as owner:
+            network.loses_commits = True
+            with pytest.raises(exc.InternalError), owner.begin():
+                owner.execute(insert(Person).values(name="lost"))
+            network.loses_commits = False
+            for _ in range(2):
+                with pytest.raises(exc.InternalError):
+                    owner.commit()
+            with owner.begin():
+                pass
+            owner.execute(insert(Person).values(name=str(number)))
+            owner.commit()
+    with it.connect() as connection:
+        assert connection.scalars(select(Person.name)).all() == ["0", "1"]
+    it.dispose()
+
+
 def _alembic_keeps_child_rows(world: World) -> None:
     it = engine(world)
     with it.begin() as connection:
@@ -413,6 +434,7 @@ def _a_program_for_sqlite_registers_its_functions(world: World) -> None:
         _reflection_equals_that_of_sqlite_after_each_change,
         _reflection_takes_no_more_requests_for_more_tables,
         _a_transaction_ends_where_sqlalchemy_thinks_it_does,
+        _no_commit_returns_after_an_unknown_outcome,
         _alembic_keeps_child_rows,
         _a_program_for_sqlite_registers_its_functions,
     ],

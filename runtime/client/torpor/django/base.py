@@ -1,8 +1,8 @@
 """Connects Django's backend for SQLite with our DB-API module.
 
 Outside of ``atomic`` each statement commits by itself. Inside, a write raises ``OperationalError``
-if what the block has read is no longer true, and the block has to be run again. If its first read is
-``select_for_update``, or with the option ``"transaction_mode": "IMMEDIATE"``, it waits instead.
+if what the block has read is no longer true, and the block has to be run again. If its first read
+is ``select_for_update``, or with the option ``"transaction_mode": "IMMEDIATE"``, it waits instead.
 """
 
 # Django carries no annotations.
@@ -25,12 +25,14 @@ from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from torpor import dbapi
 from torpor.blocking import Client
+from torpor.dbapi_errors import translated
 from torpor.django import diagnosis, scope
 from torpor.django.client import DatabaseClient
 from torpor.django.creation import IS_TEST, DatabaseCreation
 from torpor.django.identity import template_of
 from torpor.django.operations import DatabaseOperations
 from torpor.dsn import Dsn, parse_dsn
+from torpor.errors import TorporError
 from torpor.shared import SharedClient, trusting
 
 _CONVERTERS: Final = {
@@ -163,6 +165,9 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     _tenant: str | None = None
     _database_id: str | None = None
     _torpor: Client | None = None
+    _doubt: TorporError | None = None
+    """The :attr:`dbapi.Connection.doubt` of the connection that was closed last, until the next
+    statement. ``atomic`` closes its connection after a commit with an unknown outcome."""
 
     @property
     def address(self) -> Dsn:
@@ -290,7 +295,19 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         if client is not None:
             client.disconnect()
 
+    def _close(self) -> None:
+        if self.connection is not None:
+            self._doubt = self.connection.doubt or self._doubt
+        super()._close()
+
+    def _commit(self) -> None:
+        if self._doubt is not None:
+            with self.wrap_database_errors:
+                raise translated(self._doubt) from self._doubt
+        super()._commit()
+
     def create_cursor(self, name: str | None = None) -> Any:
+        self._doubt = None
         return self._cursor_of(self.connection)
 
     def _cursor_of(self, connection: Any) -> Any:
