@@ -38,7 +38,7 @@ def _fail_commits(owner: Any, error: BaseException, *, until: str) -> None:
         raise error
 
     def restore(*_arguments: object) -> None:
-        vars(owner).pop("commit", None)
+        owner.__dict__.pop("commit", None)
 
     owner.commit = commit
     event.listen(owner, until, restore, once=True)
