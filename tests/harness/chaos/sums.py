@@ -84,7 +84,9 @@ class Sums:
                 continue
             self.journal.counts[f"sums with {self.kind}: {'wrong' if total else 'right'}"] += 1
             if total:
-                self.journal.fail(f"{self.database.name}: a sum with {self.kind} has read two states")
+                self.journal.fail(
+                    f"{self.database.name}: a sum with {self.kind} has read two states"
+                )
 
     def _address(self) -> str:
         urls = [urlsplit(machine.gateway) for machine in self.machines.present]
