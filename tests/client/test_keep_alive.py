@@ -10,17 +10,20 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trio
+from attrs import evolve
 
-from runtime.gateway.routing.sessions import HOLDING_S
+from runtime.gateway.routing.sessions import HOLDING_S, Token
 from tests.client.faults import counted_steps
 from tests.client.lock_holder import WRITE
 from tests.client.relay import Relay
 from tests.client.users import users
 from tests.launcher import Node
 from torpor import dbapi
+from torpor.calls import Call, session_step
 
 pytestmark = pytest.mark.real
 
@@ -87,6 +90,33 @@ def test_only_a_program_that_is_alive_keeps_its_lock(three: list[Node]) -> None:
     with ThreadPoolExecutor(len(stories)) as threads:
         for played in [threads.submit(play, n, *story) for n, story in enumerate(stories)]:
             played.result()
+
+
+def test_lock_outlasts_a_gateway_that_cannot_reach_its_session(three: list[Node]) -> None:
+    node = three[0]
+    address = f"torpor://:{node.key}@{node.gateway.removeprefix('http://')}/{node.app}/users"
+    unreachable_workers = ["0" * 16]
+
+    def misdirect_once(*args: Any, **options: Any) -> Call[Any]:
+        if options["number"] == 0 and unreachable_workers:
+            token = Token.of("users", options["session"])
+            options["session"] = str(evolve(token, worker=unreachable_workers.pop()))
+        return session_step(*args, **options)
+
+    with (
+        closing(dbapi.connect(address)) as holder,
+        closing(dbapi.connect(address, autocommit=True)) as other,
+        ThreadPoolExecutor(1) as thread,
+        counted_steps() as steps,
+    ):
+        steps.side_effect = misdirect_once
+        other.execute(SCHEMA)
+        holder.execute(WRITE)
+        waiter = thread.submit(lambda: other.execute(WAITER).fetchone()[0])
+        time.sleep(LOST_WITHIN_S)
+        holder.commit()
+        assert waiter.result() == "holder waiter"
+    assert not unreachable_workers
 
 
 async def test_program_that_waits_for_itself_fails_and_a_forgotten_lock_ends(

@@ -30,6 +30,10 @@ from torpor.wire import ClientHeaders
 _INTERVAL_S: Final = 1.0
 """How long a transaction is idle before its first keep-alive, the time between two, and how long
 each waits for one gateway. The server waits for five seconds."""
+_REJECTIONS: Final = 5
+"""A holder's keep-alives end once so many in a row were rejected: its session has ended, or the
+gateways are of a release without keep-alives. One rejection does not show that, because a gateway
+that cannot reach the session's node reports the session as lost."""
 
 
 @define
@@ -47,7 +51,7 @@ class _Holder:
     gateways: Gateways
     headers: ClientHeaders
     tls: ssl.SSLContext | None
-    is_rejected: bool = False
+    rejections: int = 0
 
 
 _holders: Final[dict[int, _Holder]] = {}
@@ -95,7 +99,8 @@ def _run(running: _thread.LockType) -> None:
         try:
             time.sleep(_INTERVAL_S)
             for key, holder in _holders.copy().items():
-                if holder.session() is None or holder.pid != os.getpid() or holder.is_rejected:
+                is_rejected = holder.rejections >= _REJECTIONS
+                if holder.session() is None or holder.pid != os.getpid() or is_rejected:
                     _forget(key, holder)
                 elif time.monotonic() - holder.idle_since >= _INTERVAL_S:
                     _start(_send, holder)  # One slow gateway must not delay the other holders.
@@ -118,10 +123,15 @@ def _send(holder: _Holder) -> None:
     call = calls.session_step(
         holder.database, [], state={}, session=holder.token, number=0, consistency=None
     )
+    is_rejected = False
     with contextlib.closing(Transport(holder.tls, connections=None)) as transport:
         for peer in holder.gateways.order(time.monotonic()):
             outcome = transport.send(call, Send(peer, _INTERVAL_S), holder.headers)
-            if isinstance(outcome, Answered) and outcome.status < 500 and outcome.status != 429:
-                # The session has ended, or the gateway is of a release without keep-alives.
-                holder.is_rejected = outcome.status != 200
+            if not isinstance(outcome, Answered):
+                continue
+            if outcome.status == 200:
+                holder.rejections = 0
                 return
+            is_rejected |= outcome.status < 500 and outcome.status != 429
+    if is_rejected:
+        holder.rejections += 1
