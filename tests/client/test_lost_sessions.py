@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from attrs import evolve, frozen
 
-from tests.client.faults import Network
+from tests.client.faults import Network, in_child
 from tests.launcher import Node
 from torpor import dbapi
 
@@ -17,6 +17,7 @@ pytestmark = pytest.mark.real
 
 ACCOUNTS = "CREATE TABLE account AS SELECT 1 AS id, 100 AS balance UNION SELECT 2, 100"
 TRANSFER = "UPDATE account SET balance = balance + iif(id = 1, -30, 30)"
+MANY_ROWS = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 100001) SELECT x FROM c"
 
 
 class Previous(Network):
@@ -73,12 +74,17 @@ def test_reader_goes_on_at_its_snapshot_and_cannot_write(bank: Bank) -> None:
 
 
 def test_reader_of_too_many_rows_to_repeat_can_write_if_nobody_else_has(bank: Bank) -> None:
-    many = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 100001) SELECT x FROM c"
-    bank.reader.execute(many).fetchall()
+    bank.reader.execute(MANY_ROWS).fetchall()
     bank.network.expire()
     bank.reader.execute(TRANSFER)
     bank.reader.commit()
     assert bank.balance(2) == 130
+
+
+def test_forked_children_each_go_on_at_the_snapshot(bank: Bank) -> None:
+    bank.reader.execute(MANY_ROWS).fetchall()
+    for _ in range(2):
+        assert in_child(lambda: bank.balance(2)) == [100]
 
 
 @pytest.mark.parametrize("bank", [Previous], indirect=True)
