@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -18,7 +18,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from tests.client.faults import counted_steps
 from tests.launcher import Node
-from torpor import Admin, Client
+from torpor import Admin, Client, dbapi
 
 pytestmark = pytest.mark.real
 
@@ -113,6 +113,30 @@ def test_later_read_takes_the_lock_and_nowait_fails_at_once(engine: Engine, earl
     with engine.execution_options(isolation_level="AUTOCOMMIT").connect() as connection:
         assert connection.scalar(READ.with_for_update(nowait=True)) == 7
         increment(engine)
+
+
+@pytest.mark.parametrize("options", ["", "?cache=off"])
+def test_read_after_a_temporary_write_takes_the_lock(
+    three: list[Node], engine: Engine, options: str
+) -> None:
+    with closing(dbapi.connect(address(three[0]) + options)) as holder:
+        holder.execute("CREATE TEMP TABLE scratch (a)")
+        holder.execute("INSERT INTO scratch VALUES (1)")
+        cursor = holder.cursor()
+        cursor.for_update = "wait"
+        cursor.execute("SELECT n FROM counter")
+        with engine.connect() as second, pytest.raises(exc.OperationalError, match="locked"):
+            second.execute(READ.with_for_update(nowait=True))
+
+
+def test_later_read_of_a_missing_database_leaves_its_transaction_usable(three: list[Node]) -> None:
+    engine = create_engine(address(three[0], "missing"))
+    with engine.begin() as connection:
+        connection.execute(select(1))
+        assert connection.scalar(select(2).with_for_update()) == 2
+        connection.execute(text("CREATE TABLE counter AS SELECT 3 AS n"))
+    assert count(engine) == 3
+    engine.dispose()
 
 
 def test_conflict_with_an_earlier_read_says_how_to_wait(engine: Engine) -> None:
