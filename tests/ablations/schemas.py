@@ -32,6 +32,14 @@ def _always(*_: object) -> bool:
     return True
 
 
+def _unchanged(value: object, **_: object) -> object:
+    return value
+
+
+def _nothing(*_: object) -> None:
+    return None
+
+
 def _target_that_a_pause_lowers(migration_set: MigrationSet) -> int:
     return migration_set.allowed if migration_set.is_released else migration_set.previous
 
@@ -40,10 +48,10 @@ ABLATIONS: Final[dict[str, Callable[[], Switch]]] = {
     "no lease": replaced(known_sets.SetLease, "require", _returning(None)),
     "shown before it has settled": replaced(known_sets.SetLease, "has_settled", _returning(True)),
     "leases are not outlasted": replaced(lease, "OUTLAST_S", 0.0),
-    "shown to all but one node": replaced(store, "_marked", lambda sets, **_: sets),
+    "shown to all but one node": replaced(store, "_marked", _unchanged),
     "sleepers of a first push": replaced(Rollouts, "_unstored", _returning([])),
     "undrop of stored pages": replaced(Forks, "_migrate_undropped", _returning("")),
-    "undrop at any schema": replaced(Forks, "shown_schemas", lambda *_: None),
+    "undrop at any schema": replaced(Forks, "shown_schemas", _nothing),
     "no file": replaced(SetStore, "_save", _returning(True)),
     "no rows from other nodes": replaced(SetStore, "pull", _returning(False)),
     "rows of any age": replaced(SetStore, "_may_lack", _always),

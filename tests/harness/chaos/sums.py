@@ -2,6 +2,9 @@
 in transactions that only read. Transfers keep that sum at 0, so any other sum has mixed two states.
 """
 
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false
+
 from __future__ import annotations
 
 import random
@@ -13,6 +16,7 @@ from urllib.parse import urlsplit
 
 import django.db
 import sqlalchemy
+import sqlalchemy.exc
 import trio
 from attrs import frozen
 from django.conf import settings
