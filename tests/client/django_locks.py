@@ -12,7 +12,7 @@ from typing import Any
 import django
 import pytest
 from django.conf import settings
-from django.db import InternalError, NotSupportedError, OperationalError, models, transaction
+from django.db import InternalError, OperationalError, models, transaction
 
 from tests.client.faults import Network
 from torpor import dbapi
@@ -36,9 +36,9 @@ def main(address: str) -> None:
 
     counters: Any = Counter.objects
 
-    def increment(_: int) -> None:
+    def increment(number: int) -> None:
         with transaction.atomic():
-            counter = counters.select_for_update().get(id=1)
+            counter = counters.select_for_update(skip_locked=number % 2 == 0).get(id=1)
             time.sleep(0.002)
             counter.n += 1
             counter.save()
@@ -50,8 +50,6 @@ def main(address: str) -> None:
         list(threads.map(increment, range(80)))
     assert counters.get().n == 240
 
-    with pytest.raises(NotSupportedError, match="skip_locked"), transaction.atomic():
-        counters.select_for_update(skip_locked=True).get()
     with closing(dbapi.connect(address)) as holder:
         holder.execute("BEGIN IMMEDIATE")
         began = time.monotonic()

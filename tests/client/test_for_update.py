@@ -149,9 +149,15 @@ def test_conflict_with_an_earlier_read_says_how_to_wait(engine: Engine) -> None:
     assert count(engine) == 2
 
 
-def test_skip_locked_is_rejected(engine: Engine) -> None:
-    with engine.connect() as connection, pytest.raises(exc.CompileError, match="skip_locked"):
-        connection.execute(READ.with_for_update(skip_locked=True))
+def test_workers_with_skip_locked_never_claim_the_same_value(engine: Engine) -> None:
+    def claim(_: int) -> int:
+        with engine.begin() as connection:
+            n = connection.scalar(READ.with_for_update(skip_locked=True))
+            connection.execute(COUNTER.update().values(n=n + 1))
+        return n
+
+    with ThreadPoolExecutor(4) as threads:
+        assert sorted(threads.map(claim, range(20))) == [*range(20)]
 
 
 def test_first_requests_of_a_missing_tenant_wait_for_each_other(

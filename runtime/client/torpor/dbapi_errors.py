@@ -86,10 +86,6 @@ _BY_CODE: Final[dict[str, type[Error]]] = {
     "CORRUPT": DatabaseError,
 }
 """The classes that sqlite3 raises, by primary result code. All others are operational errors."""
-SKIP_LOCKED: Final = (
-    "skip_locked is not supported, because the write lock covers the whole database: leave it out "
-    "to wait for the lock, or use nowait"
-)
 _HOW_TO_WAIT: Final = (
     "; to wait for other writers instead, make the first read with_for_update() or "
     "select_for_update(), or add transaction_mode=immediate to the URL"

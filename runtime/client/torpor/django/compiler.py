@@ -9,11 +9,9 @@ from __future__ import annotations
 from typing import Any
 
 from django.core.exceptions import FieldError
-from django.db import NotSupportedError
 from django.db.models.expressions import CombinedExpression, DurationExpression, Func
 from django.db.models.sql import compiler
 
-from torpor.dbapi_errors import SKIP_LOCKED
 from torpor.django import patterns
 from torpor.django.patterns import Expression, fill
 
@@ -43,8 +41,6 @@ class SQLCompiler(compiler.SQLCompiler):
     def execute_sql(self, *args: Any, **options: Any) -> Any:
         if not self.query.select_for_update:
             return super().execute_sql(*args, **options)
-        if self.query.select_for_update_skip_locked:
-            raise NotSupportedError(SKIP_LOCKED)
         with self.connection.execute_wrapper(self._with_lock):
             return super().execute_sql(*args, **options)
 
