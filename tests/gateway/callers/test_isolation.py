@@ -176,7 +176,11 @@ async def test_R36_no_endpoint_or_header_reads_or_changes_the_data_of_another_ap
         (f.app, "") for f in world.engine.of(ListNames)
     }
     assert asked <= {("one", "users"), ("two", "users"), ("two", "")}
-    given = [json.loads(frame.arguments) for frame in world.engine.of(Operate)]
+    operations = world.engine.of(Operate)
+    assert {frame.caller[1] for frame in operations if frame.operation == "key confirm"} == {"two"}
+    given = [
+        json.loads(frame.arguments) for frame in operations if frame.operation != "key confirm"
+    ]
     # A drop without an id names its database, and the node looks that up within the application.
     targets = {(it["app"], it.get("incarnation") or it["name"]) for it in given}
     assert targets == {("two", "two-users"), ("two", "users")}
