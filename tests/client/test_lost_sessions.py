@@ -81,6 +81,7 @@ def test_reader_of_too_many_rows_to_repeat_can_write_if_nobody_else_has(bank: Ba
     assert bank.balance(2) == 130
 
 
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 def test_forked_children_each_go_on_at_the_snapshot(bank: Bank) -> None:
     bank.reader.execute(MANY_ROWS).fetchall()
     for _ in range(2):
